@@ -30,7 +30,10 @@ async fn start(directory: &Path) -> Result<Vec<Node<Counter>>, Box<dyn Error>> {
     for id in 1..=3 {
         listeners.insert(id, Tcp::listen("127.0.0.1:0").await?);
     }
-    let peers: Vec<_> = listeners.iter().map(|(id, listener)| (*id, listener.local_addr())).collect();
+    let peers: Vec<_> = listeners
+        .iter()
+        .map(|(id, listener)| (*id, listener.local_addr()))
+        .collect();
     let mut nodes = Vec::new();
     for (id, listener) in listeners {
         let node = Node::builder("counter", id, 1..=3, Counter::default())
@@ -54,6 +57,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
         node.shutdown().await;
     }
     let nodes = start(directory.path()).await?;
-    println!("after a restart node 3 reads {}", nodes[2].read(|counter| counter.0).await?);
+    println!(
+        "after a restart node 3 reads {}",
+        nodes[2].read(|counter| counter.0).await?
+    );
     Ok(())
 }

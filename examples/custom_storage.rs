@@ -38,7 +38,10 @@ struct Contents {
 
 impl OneFile {
     fn at(path: impl AsRef<Path>) -> Simple<Self> {
-        Simple::new(Self { path: path.as_ref().to_owned(), contents: Mutex::default() })
+        Simple::new(Self {
+            path: path.as_ref().to_owned(),
+            contents: Mutex::default(),
+        })
     }
     fn lock(&self) -> MutexGuard<'_, Contents> {
         self.contents.lock().unwrap_or_else(PoisonError::into_inner)
@@ -58,21 +61,34 @@ impl Contents {
                 drop(self.entries.insert(entry.index, entry));
             }
             Op::TruncateFrom(from) => drop(self.entries.split_off(&from)),
-            Op::Compact { .. } => self.entries = self.entries.split_off(&self.summary.compacted.next()),
+            Op::Compact { .. } => {
+                self.entries = self.entries.split_off(&self.summary.compacted.next())
+            }
             _ => {}
         }
     }
     /// Replays the file, and returns the store ID. The first line holds the owner's name and the store ID; a new file gets `owner`.
     fn open(&mut self, path: &Path, owner: &(String, u64)) -> io::Result<u64> {
-        let mut file = OpenOptions::new().create(true).read(true).append(true).mode(0o600).open(path)?;
+        let mut file = OpenOptions::new()
+            .create(true)
+            .read(true)
+            .append(true)
+            .mode(0o600)
+            .open(path)?;
         let mut text = Vec::new();
         file.read_to_end(&mut text)?;
         let (mut valid_bytes, mut found) = (0, None::<(String, u64)>);
-        for line in text.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n")) {
+        for line in text
+            .split_inclusive(|byte| *byte == b'\n')
+            .filter(|line| line.ends_with(b"\n"))
+        {
             let has_successor = line.len() as u64 + valid_bytes < text.len() as u64;
             match serde_json::from_slice::<Vec<Row>>(line) {
                 _ if found.is_none() => found = Some(serde_json::from_slice(line)?),
-                Ok(rows) => rows.into_iter().filter_map(op).for_each(|op| self.replay(op)),
+                Ok(rows) => rows
+                    .into_iter()
+                    .filter_map(op)
+                    .for_each(|op| self.replay(op)),
                 // A later line exists, so this line was acknowledged. It is corrupt, not torn.
                 Err(error) if has_successor => return Err(error.into()),
                 Err(_) => break,
@@ -83,7 +99,9 @@ impl Contents {
         file.sync_all()?;
         durable::sync_name(path)?; // from the crate `quorate-durable`
         self.file = Some(file);
-        let Some(found) = found else { return self.append(owner).map(|()| owner.1) };
+        let Some(found) = found else {
+            return self.append(owner).map(|()| owner.1);
+        };
         if found.0 == owner.0 {
             Ok(found.1)
         } else {
@@ -100,9 +118,19 @@ fn row(op: &Op) -> Row {
     match op {
         Op::HardState(bytes) => (0, [0; 3], bytes.clone()),
         Op::TruncateFrom(from) => (1, [from.0, 0, 0], Bytes::new()),
-        Op::Put(entry) => (2, [0; 3], [&record::header(entry)[..], &entry.body[..]].concat().into()),
+        Op::Put(entry) => (
+            2,
+            [0; 3],
+            [&record::header(entry)[..], &entry.body[..]]
+                .concat()
+                .into(),
+        ),
         Op::Compact { upto, generation } => (3, position(*upto, *generation), Bytes::new()),
-        Op::SnapshotMark(mark) => (4, position(mark.index, mark.generation), mark.membership.encode()),
+        Op::SnapshotMark(mark) => (
+            4,
+            position(mark.index, mark.generation),
+            mark.membership.encode(),
+        ),
         Op::Watermark(index) => (5, [index.0, 0, 0], Bytes::new()),
     }
 }
@@ -113,10 +141,17 @@ fn op((kind, [index, round, node], mut bytes): Row) -> Option<Op> {
         0 => Op::HardState(bytes),
         1 => Op::TruncateFrom(index),
         2 => Op::Put(record::decode(&mut bytes).ok()?),
-        3 => Op::Compact { upto: index, generation },
+        3 => Op::Compact {
+            upto: index,
+            generation,
+        },
         4 => {
             let membership = Membership::decode(&bytes).ok()?;
-            Op::SnapshotMark(SnapshotMark { index, generation, membership })
+            Op::SnapshotMark(SnapshotMark {
+                index,
+                generation,
+                membership,
+            })
         }
         _ => Op::Watermark(index),
     })
@@ -125,27 +160,51 @@ fn op((kind, [index, round, node], mut bytes): Row) -> Option<Op> {
 #[async_trait]
 impl SimpleLog for OneFile {
     fn open(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        let Identity { cluster, node, engine, incarnation, .. } = identity;
+        let Identity {
+            cluster,
+            node,
+            engine,
+            incarnation,
+            ..
+        } = identity;
         let owner = (format!("{cluster} {node} {engine}"), incarnation.0);
         let mut contents = self.lock();
-        let store = contents.open(&self.path, &owner).map_err(StorageError::io("cannot open", &self.path))?;
+        let store = contents
+            .open(&self.path, &owner)
+            .map_err(StorageError::io("cannot open", &self.path))?;
         let (summary, store) = (contents.summary.clone(), StoreId(u128::from(store)));
-        Ok(Recovered { store, outline: summary, ..Recovered::default() })
+        Ok(Recovered {
+            store,
+            outline: summary,
+            ..Recovered::default()
+        })
     }
     async fn write(&self, batch: Batch) -> Result<(), StorageError> {
         let (mut contents, rows) = (self.lock(), batch.ops().iter().map(row).collect::<Vec<_>>());
-        contents.append(&rows).map_err(StorageError::io("cannot write", &self.path))?;
+        contents
+            .append(&rows)
+            .map_err(StorageError::io("cannot write", &self.path))?;
         batch.into_ops().for_each(|op| contents.replay(op));
         Ok(())
     }
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn read(
+        &self,
+        range: Range<Index>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
         let (contents, mut bytes) = (self.lock(), 0);
         let fits = |entry: &&Entry| {
             let fits = bytes == 0 || bytes < bytes_max;
             bytes += entry.record_len();
             fits
         };
-        Ok(contents.entries.range(range).map(|(_, entry)| entry).take_while(fits).cloned().collect())
+        Ok(contents
+            .entries
+            .range(range)
+            .map(|(_, entry)| entry)
+            .take_while(fits)
+            .cloned()
+            .collect())
     }
 }
 

@@ -1,7 +1,9 @@
 //! A custom transport over Unix sockets, and 3 nodes that use it. Each node listens on a socket that is named after its ID, in a shared
 //! directory. A test at the end runs the conformance suite on the transport.
 
-use std::{collections::BTreeMap, error::Error, fs, io, path::PathBuf, sync::Arc, task, time::Duration};
+use std::{
+    collections::BTreeMap, error::Error, fs, io, path::PathBuf, sync::Arc, task, time::Duration,
+};
 
 use bytes::{Buf, Bytes, BytesMut};
 use quorate::transport::Transport;
@@ -31,16 +33,27 @@ impl Transport for UnixSockets {
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
         let path = self.directory.join(identity.node.to_string());
         let _ = fs::remove_file(&path); // left by an earlier process
-        let listener = UnixListener::bind(&path).map_err(|error| TransportError(error.to_string()))?;
-        let cluster_tag = Bytes::from(format!("{} {} {PROTOCOL_VERSION}", identity.cluster, identity.engine));
-        self.hello = Frame { head: cluster_tag.clone(), body: identity.node.0.to_be_bytes().to_vec().into() };
+        let listener =
+            UnixListener::bind(&path).map_err(|error| TransportError(error.to_string()))?;
+        let cluster_tag = Bytes::from(format!(
+            "{} {} {PROTOCOL_VERSION}",
+            identity.cluster, identity.engine
+        ));
+        self.hello = Frame {
+            head: cluster_tag.clone(),
+            body: identity.node.0.to_be_bytes().to_vec().into(),
+        };
         let (sender, arrivals) = mpsc::channel(1);
         self.arrivals = Some(arrivals);
         self.tasks.spawn(async move {
             loop {
                 match listener.accept().await {
                     Ok((socket, _)) => {
-                        drop(tokio::spawn(receive(socket, cluster_tag.clone(), sender.clone())));
+                        drop(tokio::spawn(receive(
+                            socket,
+                            cluster_tag.clone(),
+                            sender.clone(),
+                        )));
                     }
                     Err(_) => tokio::time::sleep(Duration::from_millis(100)).await, // such as too many open files
                 }
@@ -53,17 +66,28 @@ impl Transport for UnixSockets {
         let path = self.directory.join(to.to_string());
         if !self.lanes.contains_key(&(to, lane)) && path.exists() {
             let (sender, queue) = mpsc::unbounded_channel();
-            self.lanes.insert((to, lane), (sender, Arc::new(Semaphore::new(4 * FRAME_BYTES_MAX))));
+            self.lanes.insert(
+                (to, lane),
+                (sender, Arc::new(Semaphore::new(4 * FRAME_BYTES_MAX))),
+            );
             self.tasks.spawn(dial(path, self.hello.clone(), queue));
         }
         let (sender, capacity) = self.lanes.get(&(to, lane)).ok_or(SendError::UnknownPeer)?;
-        (frame.len() <= FRAME_BYTES_MAX).then_some(()).ok_or(SendError::TooLarge)?;
-        let permit = capacity.clone().try_acquire_many_owned(frame.len() as u32 + 64);
-        sender.send((frame, permit.map_err(|_| SendError::Full)?)).map_err(|_| SendError::Unreachable)
+        (frame.len() <= FRAME_BYTES_MAX)
+            .then_some(())
+            .ok_or(SendError::TooLarge)?;
+        let permit = capacity
+            .clone()
+            .try_acquire_many_owned(frame.len() as u32 + 64);
+        sender
+            .send((frame, permit.map_err(|_| SendError::Full)?))
+            .map_err(|_| SendError::Unreachable)
     }
 
     fn poll_arrival(&mut self, cx: &mut task::Context<'_>) -> task::Poll<TransportEvent> {
-        let Some(arrivals) = &mut self.arrivals else { return task::Poll::Pending };
+        let Some(arrivals) = &mut self.arrivals else {
+            return task::Poll::Pending;
+        };
         task::ready!(arrivals.poll_recv(cx)).map_or(task::Poll::Pending, task::Poll::Ready)
     }
 
@@ -78,7 +102,9 @@ async fn dial(path: PathBuf, hello: Frame, mut queue: mpsc::UnboundedReceiver<Qu
         if let Ok(mut socket) = UnixStream::connect(&path).await {
             let mut sent = write(&mut socket, &hello).await;
             while sent.is_ok() {
-                let Some((frame, _permit)) = queue.recv().await else { return };
+                let Some((frame, _permit)) = queue.recv().await else {
+                    return;
+                };
                 sent = write(&mut socket, &frame).await;
             }
         }
@@ -92,30 +118,57 @@ async fn receive(
     cluster_tag: Bytes,
     arrivals: mpsc::Sender<TransportEvent>,
 ) -> io::Result<()> {
-    let Frame { head: peer_cluster, mut body } = read(&mut socket).await?;
+    let Frame {
+        head: peer_cluster,
+        mut body,
+    } = read(&mut socket).await?;
     let from = NodeId(body.try_get_u64()?);
     if peer_cluster != cluster_tag {
         let reason = format!(
             "node {from} belongs to {peer_cluster:?}, not {cluster_tag:?}; give each cluster its own directory"
         );
-        let _ = arrivals.send(TransportEvent::Refused { peer: Some(from), reason }).await;
-        return tokio::io::copy(&mut socket, &mut tokio::io::sink()).await.map(drop);
+        let _ = arrivals
+            .send(TransportEvent::Refused {
+                peer: Some(from),
+                reason,
+            })
+            .await;
+        return tokio::io::copy(&mut socket, &mut tokio::io::sink())
+            .await
+            .map(drop);
     }
-    while arrivals.send(TransportEvent::Frame { from, frame: read(&mut socket).await? }).await.is_ok() {}
+    while arrivals
+        .send(TransportEvent::Frame {
+            from,
+            frame: read(&mut socket).await?,
+        })
+        .await
+        .is_ok()
+    {}
     Ok(())
 }
 
 async fn write(socket: &mut UnixStream, Frame { head, body }: &Frame) -> io::Result<()> {
-    let lengths = [head.len() as u32, body.len() as u32].map(u32::to_be_bytes).concat();
-    socket.write_all_buf(&mut Buf::chain(&lengths[..], head.clone()).chain(body.clone())).await
+    let lengths = [head.len() as u32, body.len() as u32]
+        .map(u32::to_be_bytes)
+        .concat();
+    socket
+        .write_all_buf(&mut Buf::chain(&lengths[..], head.clone()).chain(body.clone()))
+        .await
 }
 
 async fn read(socket: &mut UnixStream) -> io::Result<Frame> {
-    let (head, body) = (socket.read_u32().await? as usize, socket.read_u32().await? as usize);
+    let (head, body) = (
+        socket.read_u32().await? as usize,
+        socket.read_u32().await? as usize,
+    );
     let bytes = Some(head + body).filter(|bytes| *bytes <= FRAME_BYTES_MAX);
     let mut bytes = BytesMut::zeroed(bytes.ok_or(io::ErrorKind::InvalidData)?);
     socket.read_exact(&mut bytes).await?;
-    Ok(Frame { head: bytes.split_to(head).freeze(), body: bytes.freeze() })
+    Ok(Frame {
+        head: bytes.split_to(head).freeze(),
+        body: bytes.freeze(),
+    })
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -136,22 +189,34 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let start = |id: u64| {
         Node::builder("counter", id, 1..=3_u64, Counter::default())
             .storage(FileLog::open(directory.path().join(format!("log-{id}")))?)
-            .transport(UnixSockets { directory: directory.path().into(), ..UnixSockets::default() })
+            .transport(UnixSockets {
+                directory: directory.path().into(),
+                ..UnixSockets::default()
+            })
             .start()
     };
     let (one, two, three) = (start(1)?, start(2)?, start(3)?);
     one.propose(2).await?;
     three.shutdown().await;
-    println!("without node 3 the count is {}", two.read(|counter| counter.0).await?);
+    println!(
+        "without node 3 the count is {}",
+        two.read(|counter| counter.0).await?
+    );
     two.propose(40).await?;
-    println!("node 3 is back and reads {}", start(3)?.read(|counter| counter.0).await?);
+    println!(
+        "node 3 is back and reads {}",
+        start(3)?.read(|counter| counter.0).await?
+    );
     Ok(())
 }
 
 #[tokio::test]
 async fn custom_transport_passes_conformance_suite() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let new = |()| UnixSockets { directory: directory.path().into(), ..UnixSockets::default() };
+    let new = |()| UnixSockets {
+        directory: directory.path().into(),
+        ..UnixSockets::default()
+    };
     testkit::conformance::transport(async || [(); 3].map(new)).await;
 }
 

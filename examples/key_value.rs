@@ -29,7 +29,9 @@ use clap::{Parser, Subcommand};
 use program::{LogOptions, address, command_line, print_error};
 use quorate::client::Remote;
 use quorate::config::{ClientConfig, ClientListenerConfig};
-use quorate::{ApplyContext, Client, FileLog, Node, Queryable, StateMachine, Tcp, snapshot_with_serde};
+use quorate::{
+    ApplyContext, Client, FileLog, Node, Queryable, StateMachine, Tcp, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
@@ -44,9 +46,18 @@ struct Store(BTreeMap<String, String>);
 /// A write. Commands are stored in the log, so add new variants at the end and leave the existing variants unchanged.
 #[derive(Serialize, Deserialize)]
 enum Command {
-    Put { key: String, value: String },
-    Delete { key: String },
-    CompareAndSet { key: String, expected: Option<String>, value: String },
+    Put {
+        key: String,
+        value: String,
+    },
+    Delete {
+        key: String,
+    },
+    CompareAndSet {
+        key: String,
+        expected: Option<String>,
+        value: String,
+    },
 }
 
 /// The result of a [`Command`].
@@ -69,10 +80,16 @@ impl StateMachine for Store {
         match command {
             Command::Put { key, value } => self.0.insert(key, value),
             Command::Delete { key } => self.0.remove(&key),
-            Command::CompareAndSet { key, expected, value } => {
+            Command::CompareAndSet {
+                key,
+                expected,
+                value,
+            } => {
                 let actual = self.0.get(&key);
                 if actual != expected.as_ref() {
-                    return Response::Mismatch { actual: actual.cloned() };
+                    return Response::Mismatch {
+                        actual: actual.cloned(),
+                    };
                 }
                 self.0.insert(key, value)
             }
@@ -165,15 +182,22 @@ async fn run_member(
 
     // The first start bootstraps the cluster with these members. A later start recovers the store from the data directory.
     // The features select the engine, Raft by default. A service should pin it with `.engine::<Raft>()`.
-    let node = Node::builder(CLUSTER, id, peers.iter().map(|(id, _)| *id), Store::default())
-        .storage(FileLog::open(data)?)
-        .transport(Tcp::bind(id, &peers).await?)
-        .start()?;
+    let node = Node::builder(
+        CLUSTER,
+        id,
+        peers.iter().map(|(id, _)| *id),
+        Store::default(),
+    )
+    .storage(FileLog::open(data)?)
+    .transport(Tcp::bind(id, &peers).await?)
+    .start()?;
     // The `ClientListener` accepts clients until it is dropped.
     let _listener = ClientListenerConfig::default()
         .open(&endpoint, node.clone())
         .await
-        .map_err(|error| format!("cannot accept clients on {endpoint}: {error}; correct --endpoints"))?;
+        .map_err(|error| {
+            format!("cannot accept clients on {endpoint}: {error}; correct --endpoints")
+        })?;
     println!("member {id} accepts clients on {endpoint}");
 
     let stop = async {
@@ -194,7 +218,10 @@ fn connect(endpoints: Vec<String>) -> Client<Store> {
 
 /// Prints the value of `key`. The read is linearizable: it sees every write that was acknowledged before.
 async fn get(client: Client<Store>, key: String) -> Result<(), Box<dyn Error>> {
-    let value = client.query(&key).await?.ok_or_else(|| format!("the key {key:?} does not exist"))?;
+    let value = client
+        .query(&key)
+        .await?
+        .ok_or_else(|| format!("the key {key:?} does not exist"))?;
     println!("{value}");
     Ok(())
 }
@@ -210,7 +237,9 @@ async fn execute(client: Client<Store>, command: Command) -> Result<(), Box<dyn 
     let _ = client.close().await;
     match response {
         Response::Applied => println!("OK"),
-        Response::Mismatch { actual: Some(actual) } => {
+        Response::Mismatch {
+            actual: Some(actual),
+        } => {
             return Err(format!("not set: the value is {actual:?}").into());
         }
         Response::Mismatch { actual: None } => return Err("not set: the key does not exist".into()),
@@ -222,16 +251,35 @@ async fn execute(client: Client<Store>, command: Command) -> Result<(), Box<dyn 
 async fn main() -> ExitCode {
     let Arguments { endpoints, action } = command_line::parse();
     let result = match action {
-        Action::Member { id, data, peers, log } => {
+        Action::Member {
+            id,
+            data,
+            peers,
+            log,
+        } => {
             // The node logs elections, lost connections and warnings through `tracing`.
             log.init();
             run_member(id, data, peers, endpoints).await
         }
         Action::Get { key } => get(connect(endpoints), key).await,
-        Action::Put { key, value } => execute(connect(endpoints), Command::Put { key, value }).await,
+        Action::Put { key, value } => {
+            execute(connect(endpoints), Command::Put { key, value }).await
+        }
         Action::Delete { key } => execute(connect(endpoints), Command::Delete { key }).await,
-        Action::CompareAndSet { key, value, expected } => {
-            execute(connect(endpoints), Command::CompareAndSet { key, expected, value }).await
+        Action::CompareAndSet {
+            key,
+            value,
+            expected,
+        } => {
+            execute(
+                connect(endpoints),
+                Command::CompareAndSet {
+                    key,
+                    expected,
+                    value,
+                },
+            )
+            .await
         }
     };
     if let Err(error) = result {

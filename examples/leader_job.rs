@@ -48,7 +48,10 @@ impl Dashboard {
     fn publish(&self, term: Generation, count: u64) -> Result<(), String> {
         let mut shown = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if term < shown.term {
-            return Err(format!("term {term} is stale, the current term is {}", shown.term));
+            return Err(format!(
+                "term {term} is stale, the current term is {}",
+                shown.term
+            ));
         }
         *shown = Published { term, count };
         Ok(())
@@ -71,7 +74,9 @@ async fn run_while_leading<J: Future>(node: Node<Counter>, job: impl Fn(Generati
     let mut status = node.watch();
     loop {
         let leads = status.wait_for(|status| status.role == Role::Leader).await;
-        let Ok(term) = leads.map(|status| status.generation) else { return }; // the node has stopped
+        let Ok(term) = leads.map(|status| status.generation) else {
+            return;
+        }; // the node has stopped
         tokio::select! {
             _ = job(term) => {}
             _ = status.wait_for(|status| status.role != Role::Leader || status.generation != term) => {}
@@ -83,7 +88,9 @@ async fn run_while_leading<J: Future>(node: Node<Counter>, job: impl Fn(Generati
 async fn publish(node: Node<Counter>, dashboard: Arc<Dashboard>, term: Generation) {
     loop {
         if let Ok(count) = node.read(|counter| counter.0).await {
-            dashboard.publish(term, count).unwrap_or_else(|refusal| println!("refused: {refusal}"));
+            dashboard
+                .publish(term, count)
+                .unwrap_or_else(|refusal| println!("refused: {refusal}"));
         }
         sleep(Duration::from_millis(50)).await;
     }
@@ -111,8 +118,15 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // Partitions the leader. A delayed request of that leader arrives further below.
     network.isolate(first.node);
-    let other = if first.node == nodes[0].id() { &nodes[1] } else { &nodes[0] };
-    other.watch().wait_for(|status| status.leader.is_some_and(|leader| leader != first.node)).await?;
+    let other = if first.node == nodes[0].id() {
+        &nodes[1]
+    } else {
+        &nodes[0]
+    };
+    other
+        .watch()
+        .wait_for(|status| status.leader.is_some_and(|leader| leader != first.node))
+        .await?;
     other.propose(40).await?;
     let second = dashboard.wait_for_count(42).await;
     println!("node {} publishes 42 in term {}", second.node, second.round);

@@ -20,11 +20,19 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 async fn increment(registers: &Registers, key: &'static str) -> Result<u64, RegisterError> {
     loop {
         let found = registers.read(key).await?;
-        let number: u64 = found.value.and_then(|text| str::from_utf8(&text).ok()?.parse().ok()).unwrap_or(0);
+        let number: u64 = found
+            .value
+            .and_then(|text| str::from_utf8(&text).ok()?.parse().ok())
+            .unwrap_or(0);
         let value = Bytes::from((number + 1).to_string());
         // A retry with the same change ID is applied at most once.
-        let (id, change) =
-            (Registers::new_change_id()?, Change::CompareAndSet { version: found.version, value });
+        let (id, change) = (
+            Registers::new_change_id()?,
+            Change::CompareAndSet {
+                version: found.version,
+                value,
+            },
+        );
         let mut response = registers.change_with_id(key, id, change.clone()).await;
         while response == Err(RegisterError::Unknown) {
             response = registers.retry_change(key, id, change.clone()).await;
@@ -40,16 +48,30 @@ async fn run_child(node: u64, directory: &str) -> Outcome<()> {
     let listener = Tcp::listen("127.0.0.1:0").await?;
     println!("{}", listener.local_addr());
     let mut lines = stdin().lines();
-    let addresses = lines.next().ok_or("the addresses of the others are missing")??;
-    let peers = addresses.split(' ').zip(1..).map(|(at, id)| Ok((id, at.parse()?)));
+    let addresses = lines
+        .next()
+        .ok_or("the addresses of the others are missing")??;
+    let peers = addresses
+        .split(' ')
+        .zip(1..)
+        .map(|(at, id)| Ok((id, at.parse()?)));
     let peers: Vec<(u64, SocketAddr)> = peers.collect::<Outcome<_>>()?;
     let transport = listener.with_peers(node, peers);
     let config = RegistersConfig::new("registers", node, [1_u64, 2, 3]);
-    let registers =
-        Registers::start(config, FileLog::open(directory)?, transport, SystemClock::new()).await?;
+    let registers = Registers::start(
+        config,
+        FileLog::open(directory)?,
+        transport,
+        SystemClock::new(),
+    )
+    .await?;
     for line in lines {
         let response = match line?.as_str() {
-            "take charge" => registers.propose("in charge", format!("node {node}")).await?,
+            "take charge" => {
+                registers
+                    .propose("in charge", format!("node {node}"))
+                    .await?
+            }
             "count ten" => {
                 for _ in 0..9 {
                     increment(&registers, "count").await?;
@@ -74,11 +96,27 @@ struct ChildNode {
 impl ChildNode {
     fn start(node: u64, directory: &str) -> Outcome<Self> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.args([&node.to_string(), directory]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command
+            .args([&node.to_string(), directory])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
         let mut process = command.spawn()?;
-        let stdin = process.stdin.take().ok_or("the child's stdin is not piped")?;
-        let stdout = BufReader::new(process.stdout.take().ok_or("the child's stdout is not piped")?).lines();
-        Ok(Self { process, stdin, stdout })
+        let stdin = process
+            .stdin
+            .take()
+            .ok_or("the child's stdin is not piped")?;
+        let stdout = BufReader::new(
+            process
+                .stdout
+                .take()
+                .ok_or("the child's stdout is not piped")?,
+        )
+        .lines();
+        Ok(Self {
+            process,
+            stdin,
+            stdout,
+        })
     }
 
     fn send(&mut self, line: &str) -> Outcome<()> {
@@ -110,19 +148,31 @@ async fn main() -> Outcome<()> {
     }
     let dir = tempfile::tempdir()?;
     let directory = |node: u64| dir.path().join(node.to_string()).display().to_string();
-    let mut children =
-        (1..=3).map(|node| ChildNode::start(node, &directory(node))).collect::<Outcome<Vec<_>>>()?;
-    let addresses = children.iter_mut().map(ChildNode::receive).collect::<Outcome<Vec<_>>>()?;
-    children.iter_mut().try_for_each(|child| child.send(&addresses.join(" ")))?;
+    let mut children = (1..=3)
+        .map(|node| ChildNode::start(node, &directory(node)))
+        .collect::<Outcome<Vec<_>>>()?;
+    let addresses = children
+        .iter_mut()
+        .map(ChildNode::receive)
+        .collect::<Outcome<Vec<_>>>()?;
+    children
+        .iter_mut()
+        .try_for_each(|child| child.send(&addresses.join(" ")))?;
 
     // All 3 processes propose themselves as the owner. All get the same result.
     let owners = request_all(&mut children, "take charge")?;
     assert!(owners.iter().all(|owner| *owner == owners[0]));
-    println!("all agree on who is in charge: {}", owners[0].starts_with("node "));
+    println!(
+        "all agree on who is in charge: {}",
+        owners[0].starts_with("node ")
+    );
 
     // Each process increments the counter 10 times, concurrently with the other processes.
     request_all(&mut children, "count ten")?;
-    println!("the count is {}", request_all(&mut children[..1], "read")?[0]);
+    println!(
+        "the count is {}",
+        request_all(&mut children[..1], "read")?[0]
+    );
 
     // Registers have no leader, so the other 2 processes continue without an election.
     children.pop();

@@ -50,22 +50,32 @@ async fn start(directory: &Path) -> Fallible<Vec<(Host, ClientListener)>> {
         (2, Tcp::listen(any_port).await?),
         (3, Tcp::listen(any_port).await?),
     ];
-    let peers: Vec<_> = sockets.iter().map(|(id, socket)| (*id, socket.local_addr())).collect();
+    let peers: Vec<_> = sockets
+        .iter()
+        .map(|(id, socket)| (*id, socket.local_addr()))
+        .collect();
     let mut machines = Vec::new();
     for (id, socket) in sockets {
         let logs = SharedFileLog::open(directory.join(format!("host-{id}")))?;
-        let host =
-            Host::builder("usage", id).storage(logs).transport(socket.with_peers(id, &peers)).start()?;
-        let listener =
-            ClientListenerConfig::default().open_on_host(any_port, &host, ClientAccess::default()).await?;
-        host.groups().into_iter().try_for_each(|tenant| serve(&host, &listener, tenant))?;
+        let host = Host::builder("usage", id)
+            .storage(logs)
+            .transport(socket.with_peers(id, &peers))
+            .start()?;
+        let listener = ClientListenerConfig::default()
+            .open_on_host(any_port, &host, ClientAccess::default())
+            .await?;
+        host.groups()
+            .into_iter()
+            .try_for_each(|tenant| serve(&host, &listener, tenant))?;
         machines.push((host, listener));
     }
     Ok(machines)
 }
 
 fn client(machines: &[(Host, ClientListener)], tenant: u32) -> Client<Usage> {
-    let addresses = machines.iter().map(|(host, listener)| (host.id(), listener.local_addr().to_string()));
+    let addresses = machines
+        .iter()
+        .map(|(host, listener)| (host.id(), listener.local_addr().to_string()));
     Client::of_group("usage", tenant, addresses, ClientConfig::default())
 }
 
@@ -74,10 +84,14 @@ async fn main() -> Fallible<()> {
     let directory = tempfile::tempdir()?;
     let machines = start(directory.path()).await?;
     for tenant in 1..=20 {
-        machines.iter().try_for_each(|(host, listener)| serve(host, listener, GroupId(tenant)))?;
+        machines
+            .iter()
+            .try_for_each(|(host, listener)| serve(host, listener, GroupId(tenant)))?;
     }
     for tenant in 1..=20 {
-        client(&machines, tenant).execute(&u64::from(100 * tenant)).await?;
+        client(&machines, tenant)
+            .execute(&u64::from(100 * tenant))
+            .await?;
     }
     for (host, listener) in machines {
         listener.remove_group(13); // tenant 13 leaves, and its data is deleted
@@ -86,7 +100,10 @@ async fn main() -> Fallible<()> {
     }
 
     let machines = start(directory.path()).await?;
-    let (tenants, used) = (machines[0].0.groups().len(), client(&machines, 7).query(&()).await?);
+    let (tenants, used) = (
+        machines[0].0.groups().len(),
+        client(&machines, 7).query(&()).await?,
+    );
     println!("after a restart there are {tenants} tenants, and tenant 7 has used {used}");
     assert_eq!((tenants, used), (19, 700));
     Ok(())

@@ -44,7 +44,13 @@ impl Choice for AutoEngine {
     }
 
     fn name(of_log: Option<&str>) -> Option<EngineName> {
-        Some(ENABLED.iter().copied().find(|name| Some(name.0) == of_log).unwrap_or(DefaultEngine::NAME))
+        Some(
+            ENABLED
+                .iter()
+                .copied()
+                .find(|name| Some(name.0) == of_log)
+                .unwrap_or(DefaultEngine::NAME),
+        )
     }
 }
 

@@ -3,8 +3,8 @@
 #[doc(inline)]
 pub use client::{
     ByteStream, ClientAccess, ClientCredentials, Dialer, Endpoint, Extension, ExtensionClient,
-    ExtensionRequest, InProcess, Incoming, IncomingSender, Permission, Remote, Reply as ClientReply,
-    Request as ClientRequest, Secret, WaitingListener, enable_keepalive,
+    ExtensionRequest, InProcess, Incoming, IncomingSender, Permission, Remote,
+    Reply as ClientReply, Request as ClientRequest, Secret, WaitingListener, enable_keepalive,
 };
 #[cfg(feature = "tls")]
 #[doc(inline)]

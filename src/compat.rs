@@ -23,10 +23,10 @@ macro_rules! released_root_paths {
         #[doc(hidden)]
         #[allow(deprecated)]
         pub use ::client::{
-            AdminClient, BackupUpload, ClientAccess, ClientConfig, ClientCredentials, ClientListenerConfig,
-            ClientOptions, ClientPort, ClientPortOptions, Endpoint, GroupStatus, InProcess, Permission,
-            Remote, Reply as ClientReply, Request as ClientRequest, RestoreListener, Secret,
-            enable_keepalive,
+            AdminClient, BackupUpload, ClientAccess, ClientConfig, ClientCredentials,
+            ClientListenerConfig, ClientOptions, ClientPort, ClientPortOptions, Endpoint,
+            GroupStatus, InProcess, Permission, Remote, Reply as ClientReply,
+            Request as ClientRequest, RestoreListener, Secret, enable_keepalive,
         };
         #[cfg(all(feature = "client", feature = "tls"))]
         #[doc(hidden)]
@@ -43,30 +43,32 @@ macro_rules! released_root_paths {
         #[doc(hidden)]
         #[allow(deprecated)]
         pub use consensus_api::{
-            Address, AddressError, After, Amount, Applied, Arrival, Batch, Capabilities, CatchUp, Clock,
-            ClusterId, ClusterName, Commands, Delivery, Dice, DurableState, Effects, ElectionTimers, Engine,
-            EngineName, Entry, EntryKind, EntryRange, Event, Failure, FlowLimits, Form, Frame, Generation,
-            GroupId, GroupStorage, HARD_STATE_BYTES_MAX, Handover, Identity, InFlight, Incarnation, Index,
-            Lane, Laws, LogReader, LogRemoval, LogStorage, LogSummary, LogTime, Membership, MembershipChange,
-            MembershipError, Message, MessageError, Moment, Newcomers, NoSnapshots, Op, OptionError, Outcome,
-            Outgoing, Outline, PROTOCOL_VERSION, Payload, PayloadError, PeerConnection, PeerProgress,
-            PeerRefusal, PeerRefusalKind, Prng, ProposalId, Raw, Reach, ReadId, ReadQueue, ReadRound, Reads,
-            RecordError, Recovered, RecoveredGroups, Refusal, Role, Room, Run, SNAPSHOT_CHUNK_BYTES_MAX,
-            SendError, Sent, SerdeForm, SerdeSnapshot, SessionId, SessionOp, Setup, Simple, SimpleLog,
-            SimpleReader, Snapshot, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, Standing,
-            StateFormat, StorageError, StoreId, Succession, Time, Timer, Timing, TrackedLog, TransferRequest,
-            Transport, TransportError, UnhashedTime, WallInterval, Window, Wire, WriteSeq, check_amount,
-            mutation, option_amount, option_check, option_choose, option_default, option_range, option_value,
-            option_words, options, quorum, record, released_options, wire,
+            Address, AddressError, After, Amount, Applied, Arrival, Batch, Capabilities, CatchUp,
+            Clock, ClusterId, ClusterName, Commands, Delivery, Dice, DurableState, Effects,
+            ElectionTimers, Engine, EngineName, Entry, EntryKind, EntryRange, Event, Failure,
+            FlowLimits, Form, Frame, Generation, GroupId, GroupStorage, HARD_STATE_BYTES_MAX,
+            Handover, Identity, InFlight, Incarnation, Index, Lane, Laws, LogReader, LogRemoval,
+            LogStorage, LogSummary, LogTime, Membership, MembershipChange, MembershipError,
+            Message, MessageError, Moment, Newcomers, NoSnapshots, Op, OptionError, Outcome,
+            Outgoing, Outline, PROTOCOL_VERSION, Payload, PayloadError, PeerConnection,
+            PeerProgress, PeerRefusal, PeerRefusalKind, Prng, ProposalId, Raw, Reach, ReadId,
+            ReadQueue, ReadRound, Reads, RecordError, Recovered, RecoveredGroups, Refusal, Role,
+            Room, Run, SNAPSHOT_CHUNK_BYTES_MAX, SendError, Sent, SerdeForm, SerdeSnapshot,
+            SessionId, SessionOp, Setup, Simple, SimpleLog, SimpleReader, Snapshot, SnapshotMark,
+            SnapshotReader, SnapshotStorage, SnapshotWriter, Standing, StateFormat, StorageError,
+            StoreId, Succession, Time, Timer, Timing, TrackedLog, TransferRequest, Transport,
+            TransportError, UnhashedTime, WallInterval, Window, Wire, WriteSeq, check_amount,
+            mutation, option_amount, option_check, option_choose, option_default, option_range,
+            option_value, option_words, options, quorum, record, released_options, wire,
         };
         #[doc(hidden)]
         #[allow(deprecated)]
         pub use node::{
             AdminRequest, ApplyOn, BackupError, BackupInfo, Choice as EngineChoice, ClusterVersion,
-            CompactionPolicy, GroupBuilder, HostBuilder, HostChannel, HostConfig, HostStatus, LocalNetwork,
-            LocalTransport, MemoryLog, MemoryLogs, MemoryReader, NewCluster, NoStorage, NoTransport, Options,
-            Removal, SessionAnswer, SnapshotSource, StoreRefusal, SystemClock, UnsafeRecovery, Upgrade,
-            change_engine, restore_backup, write_backup,
+            CompactionPolicy, GroupBuilder, HostBuilder, HostChannel, HostConfig, HostStatus,
+            LocalNetwork, LocalTransport, MemoryLog, MemoryLogs, MemoryReader, NewCluster,
+            NoStorage, NoTransport, Options, Removal, SessionAnswer, SnapshotSource, StoreRefusal,
+            SystemClock, UnsafeRecovery, Upgrade, change_engine, restore_backup, write_backup,
         };
         #[cfg(feature = "multi-paxos")]
         #[doc(hidden)]
@@ -101,7 +103,9 @@ macro_rules! released_root_paths {
         #[cfg(feature = "tcp")]
         #[doc(hidden)]
         #[allow(deprecated)]
-        pub use transport_tcp::{Listener as TcpListener, Options as TcpOptions, Peers, Resolver, TcpConfig};
+        pub use transport_tcp::{
+            Listener as TcpListener, Options as TcpOptions, Peers, Resolver, TcpConfig,
+        };
     };
 }
 pub(crate) use released_root_paths;

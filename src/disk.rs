@@ -2,6 +2,6 @@
 
 #[doc(inline)]
 pub use node::{
-    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk,
-    RowDigest,
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export,
+    OnDisk, RowDigest,
 };

@@ -7,9 +7,9 @@ pub use consensus_api::Standing;
 pub use consensus_api::{
     After, Batch, Capabilities, CatchUp, DurableState, Effects, ElectionTimers, Engine, EngineName,
     EngineStatus, Entry, EntryKind, EntryRange, Event, FlowLimits, Generation, Handover, InFlight,
-    Invariants, LogSummary, MembershipChange, Message, MessageError, Op, Outcome, Outgoing, PeerProgress,
-    Prng, ProposalId, ReadId, ReadQueue, ReadRound, Refusal, Sent, Setup, SnapshotMark, Time, TrackedLog,
-    TransferRequest, Window, Wire, WriteSeq, quorum, wire,
+    Invariants, LogSummary, MembershipChange, Message, MessageError, Op, Outcome, Outgoing,
+    PeerProgress, Prng, ProposalId, ReadId, ReadQueue, ReadRound, Refusal, Sent, Setup,
+    SnapshotMark, Time, TrackedLog, TransferRequest, Window, Wire, WriteSeq, quorum, wire,
 };
 
 #[cfg(feature = "__engine")]

@@ -1,8 +1,12 @@
 //! The health model: the result of [`Node::health`](crate::runtime::Node::health), and the findings that parts and services add to it.
 
 #[doc(inline)]
-pub use consensus_api::health::{CertificateValidity, Condition, DiskUsage, Findings, ProblemKind, Severity};
+pub use consensus_api::health::{
+    CertificateValidity, Condition, DiskUsage, Findings, ProblemKind, Severity,
+};
 #[doc(inline)]
-pub use node::{Contact, Health, HealthCheckGuard, HealthGauge, Link, MemberHealth, MemberReport, Problem};
+pub use node::{
+    Contact, Health, HealthCheckGuard, HealthGauge, Link, MemberHealth, MemberReport, Problem,
+};
 #[doc(hidden)]
 pub use node::{approximate, byte_size};

@@ -167,7 +167,12 @@ mod compiled;
 pub mod config;
 pub mod disk;
 pub mod engine;
-#[cfg(all(feature = "raft", feature = "tcp", feature = "file", feature = "client"))]
+#[cfg(all(
+    feature = "raft",
+    feature = "tcp",
+    feature = "file",
+    feature = "client"
+))]
 pub mod guide;
 pub mod health;
 pub mod host;

@@ -15,8 +15,13 @@ use crate::{Node, StartError, StateMachine};
 ///
 /// # Errors
 /// [`StartError::NoRuntime`] outside of a runtime.
-#[expect(unused_lifetimes, reason = "defers the bound to the call: no engine at all still builds")]
-pub fn cluster<S: StateMachine, const N: usize>(new: impl Fn() -> S) -> Result<[Node<S>; N], StartError>
+#[expect(
+    unused_lifetimes,
+    reason = "defers the bound to the call: no engine at all still builds"
+)]
+pub fn cluster<S: StateMachine, const N: usize>(
+    new: impl Fn() -> S,
+) -> Result<[Node<S>; N], StartError>
 where
     for<'a> DefaultEngine: Engine,
 {
@@ -44,5 +49,7 @@ pub fn cluster_with_config<E: Engine, S: StateMachine, const N: usize>(
         })
         .collect();
     let mut started = started?.into_iter();
-    Ok(std::array::from_fn(|_| started.next().expect("`N` nodes were started")))
+    Ok(std::array::from_fn(|_| {
+        started.next().expect("`N` nodes were started")
+    }))
 }

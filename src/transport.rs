@@ -2,9 +2,9 @@
 
 #[doc(inline)]
 pub use consensus_api::{
-    Address, AddressError, Clock, ConnectionState, Frame, Identity, Incarnation, Lane, PROTOCOL_VERSION,
-    PeerConnection, PeerRefusal, PeerRefusalKind, SendError, Time, Timer, Transport, TransportError,
-    TransportEvent, UnhashedTime, WallInterval,
+    Address, AddressError, Clock, ConnectionState, Frame, Identity, Incarnation, Lane,
+    PROTOCOL_VERSION, PeerConnection, PeerRefusal, PeerRefusalKind, SendError, Time, Timer,
+    Transport, TransportError, TransportEvent, UnhashedTime, WallInterval,
 };
 #[doc(hidden)]
 #[allow(deprecated, reason = "released paths")]

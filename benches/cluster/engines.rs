@@ -13,9 +13,14 @@ const CLIENTS: [usize; 4] = [1, 64, 256, 1024];
 /// Prints the write throughput of both engines, in memory and over TCP with files.
 pub(crate) async fn print_table(rounds: usize, time: Duration) -> Result<(), Failure> {
     let table = async |place: &str, clusters| {
-        println!("\n| writes, {place}: clients | Raft per second | Multi-Paxos per second | ratio |");
+        println!(
+            "\n| writes, {place}: clients | Raft per second | Multi-Paxos per second | ratio |"
+        );
         println!("|---|---|---|---|");
-        compare(clusters, &CLIENTS, rounds, time, |rates| rates[1] / rates[0]).await
+        compare(clusters, &CLIENTS, rounds, time, |rates| {
+            rates[1] / rates[0]
+        })
+        .await
     };
     let in_memory = vec![
         Cluster::in_memory_with::<Raft>(3, NodeConfig::default()).await?,
@@ -42,13 +47,23 @@ async fn compare(
         let mut rates = vec![vec![0.0; clusters.len()]; rounds];
         for (round, rates) in rates.iter_mut().enumerate() {
             for at in (0..clusters.len()).map(|offset| (round + offset) % clusters.len()) {
-                rates[at] = clusters[at].writes(clients, 1, PAYLOAD_BYTES, time).await?.per_second;
+                rates[at] = clusters[at]
+                    .writes(clients, 1, PAYLOAD_BYTES, time)
+                    .await?
+                    .per_second;
             }
         }
-        let median_by =
-            |figure: &dyn Fn(&[f64]) -> f64| median(&rates.iter().map(|it| figure(it)).collect::<Vec<_>>());
-        let cells: Vec<_> = (0..clusters.len()).map(|at| format!("{:.0}", median_by(&|it| it[at]))).collect();
-        println!("| {clients} | {} | {:.2} |", cells.join(" | "), median_by(&ratio));
+        let median_by = |figure: &dyn Fn(&[f64]) -> f64| {
+            median(&rates.iter().map(|it| figure(it)).collect::<Vec<_>>())
+        };
+        let cells: Vec<_> = (0..clusters.len())
+            .map(|at| format!("{:.0}", median_by(&|it| it[at])))
+            .collect();
+        println!(
+            "| {clients} | {} | {:.2} |",
+            cells.join(" | "),
+            median_by(&ratio)
+        );
     }
     for cluster in clusters {
         cluster.stop().await;

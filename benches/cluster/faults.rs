@@ -35,8 +35,10 @@ pub(crate) async fn slow_leader(time: Duration) -> Result<(), Failure> {
     for (applied, ahead) in APPLY_AHEAD {
         let cluster = start_cluster(ahead).await?;
         for clients in [1, CLIENTS] {
-            for (name, delay) in [("usual", Duration::ZERO), ("leader's disk slow", Duration::from_millis(5))]
-            {
+            for (name, delay) in [
+                ("usual", Duration::ZERO),
+                ("leader's disk slow", Duration::from_millis(5)),
+            ] {
                 cluster.leader_disk().delay(delay);
                 let outcome = cluster.writes(clients, 1, PAYLOAD_BYTES, time).await?;
                 row(&format!("{name}, {applied}"), clients, &outcome);
@@ -55,9 +57,10 @@ pub(crate) async fn stalls(time: Duration) -> Result<(), Failure> {
     println!("|---|---|---|---|---|");
     for (applied, ahead) in APPLY_AHEAD {
         let cluster = start_cluster(ahead).await?;
-        for (name, disk) in
-            [("the leader's disk", cluster.leader_disk()), ("a follower's disk", cluster.follower_disk())]
-        {
+        for (name, disk) in [
+            ("the leader's disk", cluster.leader_disk()),
+            ("a follower's disk", cluster.follower_disk()),
+        ] {
             stall(&format!("{name}, {applied}"), &cluster, disk, time).await?;
         }
         cluster.stop().await;
@@ -68,15 +71,23 @@ pub(crate) async fn stalls(time: Duration) -> Result<(), Failure> {
 /// Stalls `disk` under load. Prints the throughput before and during the stall, the number of elections, and the time until half of the
 /// throughput is back.
 #[allow(clippy::cast_precision_loss)] // an approximate value suffices
-async fn stall(name: &str, cluster: &Cluster, disk: &DiskFaults, time: Duration) -> Result<(), Failure> {
+async fn stall(
+    name: &str,
+    cluster: &Cluster,
+    disk: &DiskFaults,
+    time: Duration,
+) -> Result<(), Failure> {
     let generation = cluster.leader().status().generation;
     let total_time = 2 * time + STALL;
     let completed = Arc::new(Mutex::new(vec![0_u64; 1]));
     let begin = Instant::now();
     let stall_at = time;
     let load = {
-        let (leader, command, completed) =
-            (cluster.leader().clone(), command(PAYLOAD_BYTES)?, completed.clone());
+        let (leader, command, completed) = (
+            cluster.leader().clone(),
+            command(PAYLOAD_BYTES)?,
+            completed.clone(),
+        );
         closed_loop(CLIENTS, total_time, 1, move |_| {
             let (written, completed) = (leader.propose(command.clone()), completed.clone());
             async move {
@@ -98,17 +109,28 @@ async fn stall(name: &str, cluster: &Cluster, disk: &DiskFaults, time: Duration)
     let completed = completed.lock().expect("a client does not panic");
     let bucket = |time: Duration| (time.as_nanos() / BUCKET.as_nanos()) as usize;
     let mean = |from: usize, to: usize| {
-        let buckets = completed.iter().skip(from).take(to.saturating_sub(from).max(1));
+        let buckets = completed
+            .iter()
+            .skip(from)
+            .take(to.saturating_sub(from).max(1));
         buckets.sum::<u64>() as f64 / to.saturating_sub(from).max(1) as f64
     };
     let (stall_start, stall_end) = (bucket(stall_at), bucket(stall_at + STALL));
     let before = mean(stall_start / 4, stall_start);
     let during = mean(stall_start + 1, stall_end);
-    let recovery = completed.iter().skip(stall_end).position(|count| *count as f64 >= before / 2.0);
-    let recovery = recovery
-        .map_or("not in this run".to_owned(), |after| format!("{} ms", after as u128 * BUCKET.as_millis()));
+    let recovery = completed
+        .iter()
+        .skip(stall_end)
+        .position(|count| *count as f64 >= before / 2.0);
+    let recovery = recovery.map_or("not in this run".to_owned(), |after| {
+        format!("{} ms", after as u128 * BUCKET.as_millis())
+    });
     let elections = cluster.leader().status().generation.round - generation.round;
     let per_second = |mean: f64| mean / BUCKET.as_secs_f64();
-    println!("| {name} | {:.0} | {:.0} | {elections} | {recovery} |", per_second(before), per_second(during));
+    println!(
+        "| {name} | {:.0} | {:.0} | {elections} | {recovery} |",
+        per_second(before),
+        per_second(during)
+    );
     Ok(())
 }

@@ -77,13 +77,19 @@ const BATCH: usize = 64;
 
 fn main() -> Result<(), Failure> {
     let options = Options::parse();
-    let (rounds, time) = (options.rounds, Duration::try_from_secs_f64(options.seconds)?);
+    let (rounds, time) = (
+        options.rounds,
+        Duration::try_from_secs_f64(options.seconds)?,
+    );
     let wanted = |table: &Table| options.only.is_empty() || options.only.contains(table);
     let mut runtime = match options.threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
-    let runtime = runtime.worker_threads(options.threads).enable_all().build()?;
+    let runtime = runtime
+        .worker_threads(options.threads)
+        .enable_all()
+        .build()?;
     let threads = options.threads;
     println!(
         "each measurement takes {time:?}; payload {PAYLOAD_BYTES} bytes; threads of the runtime: {threads}"
@@ -93,10 +99,22 @@ fn main() -> Result<(), Failure> {
             match table {
                 Table::Sync => bare_sync(time),
                 Table::Memory => {
-                    writes("writes, in memory", Cluster::in_memory(3).await?, &options, time).await
+                    writes(
+                        "writes, in memory",
+                        Cluster::in_memory(3).await?,
+                        &options,
+                        time,
+                    )
+                    .await
                 }
                 Table::Durable => {
-                    writes("writes, TCP and files", Cluster::durable(3).await?, &options, time).await
+                    writes(
+                        "writes, TCP and files",
+                        Cluster::durable(3).await?,
+                        &options,
+                        time,
+                    )
+                    .await
                 }
                 Table::Reads => reads(rounds, time).await,
                 Table::Faults => {
@@ -117,7 +135,9 @@ fn main() -> Result<(), Failure> {
 
 /// Prints the latency of a sync, without a cluster.
 fn bare_sync(time: Duration) -> Result<(), Failure> {
-    println!("\n| write and fdatasync of 512 bytes | p50 ms | p99 ms | p99.9 ms |\n|---|---|---|---|");
+    println!(
+        "\n| write and fdatasync of 512 bytes | p50 ms | p99 ms | p99.9 ms |\n|---|---|---|---|"
+    );
     for (name, files) in [("1 file", 1), ("3 files at once", 3)] {
         let latency = sync_latency(tempfile::tempdir()?.path(), files, time)?;
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| latency.ms_at(quantile));
@@ -127,9 +147,17 @@ fn bare_sync(time: Duration) -> Result<(), Failure> {
 }
 
 /// Prints the write throughput and latency of `cluster`, and stops the cluster.
-async fn writes(title: &str, cluster: Cluster, options: &Options, time: Duration) -> Result<(), Failure> {
+async fn writes(
+    title: &str,
+    cluster: Cluster,
+    options: &Options,
+    time: Duration,
+) -> Result<(), Failure> {
     let measure = async |clients, batch| {
-        median_of(options.rounds, async || cluster.writes(clients, batch, PAYLOAD_BYTES, time).await).await
+        median_of(options.rounds, async || {
+            cluster.writes(clients, batch, PAYLOAD_BYTES, time).await
+        })
+        .await
     };
     header(title);
     for &clients in &options.clients {
@@ -147,11 +175,17 @@ async fn reads(rounds: usize, time: Duration) -> Result<(), Failure> {
     let cluster = Cluster::durable(3).await?;
     header("linearizable reads, TCP and files");
     for clients in [1, 64, 1024] {
-        row("idle", clients, median_of(rounds, async || cluster.reads(clients, time).await).await?);
+        row(
+            "idle",
+            clients,
+            median_of(rounds, async || cluster.reads(clients, time).await).await?,
+        );
     }
     for clients in [1, 64] {
-        let (reads, writes) =
-            tokio::join!(cluster.reads(clients, time), cluster.writes(64, 1, PAYLOAD_BYTES, time));
+        let (reads, writes) = tokio::join!(
+            cluster.reads(clients, time),
+            cluster.writes(64, 1, PAYLOAD_BYTES, time)
+        );
         row("while 64 clients write, one run", clients, &reads?);
         row("these writes", 64, &writes?);
     }

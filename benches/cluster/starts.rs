@@ -14,22 +14,46 @@ use benches::sink::Sink;
 type Address = (u64, String);
 
 /// Starts a node, and waits for the response to its first write. Returns the node and the elapsed time.
-async fn start(dir: &Path, id: u64, addresses: &[Address]) -> Result<(Node<Sink>, Duration), Failure> {
-    let address = &addresses.iter().find(|(node, _)| *node == id).ok_or("the node has no address")?.1;
+async fn start(
+    dir: &Path,
+    id: u64,
+    addresses: &[Address],
+) -> Result<(Node<Sink>, Duration), Failure> {
+    let address = &addresses
+        .iter()
+        .find(|(node, _)| *node == id)
+        .ok_or("the node has no address")?
+        .1;
     let begin = Instant::now();
-    let node = Node::builder("starts", id, addresses.iter().map(|(node, _)| *node), Sink::default())
-        .storage(FileLog::open(dir.join(id.to_string()))?)
-        .transport(Tcp::listen(address).await?.with_peers(id, addresses.to_vec()))
-        .engine::<MeasuredEngine>()
-        .start()?;
+    let node = Node::builder(
+        "starts",
+        id,
+        addresses.iter().map(|(node, _)| *node),
+        Sink::default(),
+    )
+    .storage(FileLog::open(dir.join(id.to_string()))?)
+    .transport(
+        Tcp::listen(address)
+            .await?
+            .with_peers(id, addresses.to_vec()),
+    )
+    .engine::<MeasuredEngine>()
+    .start()?;
     node.propose(command(PAYLOAD_BYTES)?).await?;
     Ok((node, begin.elapsed()))
 }
 
 /// Starts all nodes concurrently. Returns the nodes and the longest startup time.
-async fn start_all(dir: &Path, addresses: &[Address]) -> Result<(Vec<Node<Sink>>, Duration), Failure> {
+async fn start_all(
+    dir: &Path,
+    addresses: &[Address],
+) -> Result<(Vec<Node<Sink>>, Duration), Failure> {
     let started = try_join_all(addresses.iter().map(|(id, _)| start(dir, *id, addresses))).await?;
-    let last = started.iter().map(|(_, time)| *time).max().unwrap_or_default();
+    let last = started
+        .iter()
+        .map(|(_, time)| *time)
+        .max()
+        .unwrap_or_default();
     Ok((started.into_iter().map(|(node, _)| node).collect(), last))
 }
 
@@ -40,7 +64,10 @@ pub(crate) async fn starts(rounds: usize) -> Result<(), Failure> {
         let dir = tempfile::tempdir()?;
         let mut addresses = Vec::new();
         for id in 1..=3 {
-            addresses.push((id, Tcp::listen("127.0.0.1:0").await?.local_addr().to_string()));
+            addresses.push((
+                id,
+                Tcp::listen("127.0.0.1:0").await?.local_addr().to_string(),
+            ));
         }
         let mut took = Vec::new();
         for lone in ["new", "again"] {
@@ -67,7 +94,10 @@ pub(crate) async fn starts(rounds: usize) -> Result<(), Failure> {
         for node in nodes {
             node.shutdown().await;
         }
-        times.iter_mut().zip(took).for_each(|(times, time)| times.push(time.as_secs_f64() * 1e3));
+        times
+            .iter_mut()
+            .zip(took)
+            .for_each(|(times, time)| times.push(time.as_secs_f64() * 1e3));
     }
     println!("\n| starts, TCP and files | ms until the first write completes |\n|---|---|");
     let names = [

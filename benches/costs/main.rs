@@ -38,8 +38,10 @@ async fn main() -> Result<(), Failure> {
 }
 
 /// The 2 ways to submit 64 commands at once: the row's name, the number of clients, and the commands per call.
-const WORKLOADS: [(&str, usize, usize); 2] =
-    [("64 clients, a command each", BATCH, 1), ("a client, propose_batch of 64", 1, BATCH)];
+const WORKLOADS: [(&str, usize, usize); 2] = [
+    ("64 clients, a command each", BATCH, 1),
+    ("a client, propose_batch of 64", 1, BATCH),
+];
 
 /// Prints the allocations for each batch of 64 commands.
 #[allow(clippy::cast_precision_loss)] // an approximate value suffices
@@ -48,7 +50,11 @@ async fn allocations(time: Duration) -> Result<(), Failure> {
         "| allocations per 64 commands of {PAYLOAD_BYTES} bytes | one node, in memory | three nodes, in memory | three nodes, TCP and files |"
     );
     println!("|---|---|---|---|");
-    let clusters = [Cluster::in_memory(1).await?, Cluster::in_memory(3).await?, Cluster::durable(3).await?];
+    let clusters = [
+        Cluster::in_memory(1).await?,
+        Cluster::in_memory(3).await?,
+        Cluster::durable(3).await?,
+    ];
     for (name, clients, batch) in WORKLOADS {
         let mut cells = Vec::new();
         for cluster in &clusters {
@@ -60,7 +66,10 @@ async fn allocations(time: Duration) -> Result<(), Failure> {
             cluster.writes(clients, batch, PAYLOAD_BYTES, time).await?;
             let change = region.change();
             let batches = (commands().await? - before) as f64 / BATCH as f64;
-            cells.push(format!("{:.1}", (change.allocations + change.reallocations) as f64 / batches));
+            cells.push(format!(
+                "{:.1}",
+                (change.allocations + change.reallocations) as f64 / batches
+            ));
         }
         println!("| {name} | {} |", cells.join(" | "));
     }
@@ -126,8 +135,19 @@ async fn system_calls(time: Duration) -> Result<(), Failure> {
         let commands = || cluster.leader().read(|sink| sink.0);
         let before = commands().await?;
         let mut perf = Command::new("perf");
-        perf.args(["stat", "-x", ",", "-e", &CALLS.join(","), "-p", &process::id().to_string()]);
-        perf.args(["sleep", &(2 * ATTACH_DELAY + 2 * time).as_secs_f64().to_string()]);
+        perf.args([
+            "stat",
+            "-x",
+            ",",
+            "-e",
+            &CALLS.join(","),
+            "-p",
+            &process::id().to_string(),
+        ]);
+        perf.args([
+            "sleep",
+            &(2 * ATTACH_DELAY + 2 * time).as_secs_f64().to_string(),
+        ]);
         let (perf_output, written) = tokio::join!(perf.output(), async {
             sleep(ATTACH_DELAY).await;
             cluster.writes(clients, batch, PAYLOAD_BYTES, time).await
@@ -140,7 +160,9 @@ async fn system_calls(time: Duration) -> Result<(), Failure> {
             .unwrap_or_default();
         let cells = CALLS.map(|event| {
             let calls = event_count(&perf_output, event);
-            calls.map_or("-".to_owned(), |calls| format!("{:.3}", calls as f64 / writes as f64))
+            calls.map_or("-".to_owned(), |calls| {
+                format!("{:.3}", calls as f64 / writes as f64)
+            })
         });
         println!("| {name} | {clients} | {} |", cells.join(" | "));
     }
@@ -150,6 +172,8 @@ async fn system_calls(time: Duration) -> Result<(), Failure> {
 
 /// Returns the count of `event` in the output of `perf stat -x ,`.
 fn event_count(perf_output: &str, event: &str) -> Option<u64> {
-    let line = perf_output.lines().find(|line| line.split(',').any(|field| field == event))?;
+    let line = perf_output
+        .lines()
+        .find(|line| line.split(',').any(|field| field == event))?;
     line.split(',').next()?.parse().ok()
 }

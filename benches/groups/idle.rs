@@ -39,11 +39,17 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
     let [directory, id, quiesces, address] = &arguments[..] else {
         return Err("a host needs the arguments DIRECTORY ID QUIESCES ADDRESS".into());
     };
-    let (id, mut requests, listener) =
-        (id.parse::<u64>()?, process::requests(), Tcp::listen(address.clone()).await?);
+    let (id, mut requests, listener) = (
+        id.parse::<u64>()?,
+        process::requests(),
+        Tcp::listen(address.clone()).await?,
+    );
     process::respond(listener.local_addr());
     let peers = requests.recv().await.ok_or("no peers were given")?;
-    let tcp = listener.with_peers(id, &process::peers(&peers.split(' ').collect::<Vec<_>>())?[..]);
+    let tcp = listener.with_peers(
+        id,
+        &process::peers(&peers.split(' ').collect::<Vec<_>>())?[..],
+    );
     let config = HostConfig::default().rests(quiesces.parse()?);
     let host = Host::builder("bench", id)
         .storage(SharedFileLog::open(directory)?)
@@ -53,9 +59,14 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
     let mut groups: Vec<Node<Sink>> = Vec::new();
     process::respond("started");
     while let Some(request) = requests.recv().await {
-        let (request, argument) = request.split_once(' ').ok_or("a request lacks its argument")?;
+        let (request, argument) = request
+            .split_once(' ')
+            .ok_or("a request lacks its argument")?;
         let argument: u64 = argument.parse()?;
-        let led = |node: &&Node<Sink>| node.known_leader().is_some_and(|leader| leader != NodeId(argument));
+        let led = |node: &&Node<Sink>| {
+            node.known_leader()
+                .is_some_and(|leader| leader != NodeId(argument))
+        };
         process::respond(match request {
             "start" => {
                 for group in groups.len() as u32 + 1..=argument as u32 {
@@ -65,9 +76,13 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
             }
             "write" => {
                 let command = Raw(Bytes::from_static(&[7; 256]));
-                try_join_all(groups[argument as usize..].iter().map(|node| node.propose(command.clone())))
-                    .await?
-                    .len()
+                try_join_all(
+                    groups[argument as usize..]
+                        .iter()
+                        .map(|node| node.propose(command.clone())),
+                )
+                .await?
+                .len()
             }
             "led-without" => groups.iter().filter(led).count(),
             "quiescent" => host.status().resting,
@@ -93,9 +108,19 @@ struct Hosts {
 }
 
 /// Starts the process of host `id`, and returns it with the address at which it listens.
-fn spawn(directory: &Path, id: u64, quiesces: bool, address: &str) -> Result<(Process, String), Failure> {
+fn spawn(
+    directory: &Path,
+    id: u64,
+    quiesces: bool,
+    address: &str,
+) -> Result<(Process, String), Failure> {
     let directory = directory.join(id.to_string()).display().to_string();
-    let mut process = Process::start([directory, id.to_string(), quiesces.to_string(), address.to_owned()])?;
+    let mut process = Process::start([
+        directory,
+        id.to_string(),
+        quiesces.to_string(),
+        address.to_owned(),
+    ])?;
     let address = process.read_response()?;
     Ok((process, address))
 }
@@ -107,18 +132,27 @@ fn ask(process: &mut Process, request: &str, argument: u32) -> Result<f64, Failu
 
 impl Hosts {
     fn start(directory: &Path, quiesces: bool) -> Result<Self, Failure> {
-        let spawned: Result<Vec<_>, _> =
-            IDS.iter().map(|id| spawn(directory, *id, quiesces, "127.0.0.1:0")).collect();
+        let spawned: Result<Vec<_>, _> = IDS
+            .iter()
+            .map(|id| spawn(directory, *id, quiesces, "127.0.0.1:0"))
+            .collect();
         let (processes, addresses) = spawned?.into_iter().unzip();
-        let mut hosts = Self { processes, addresses, groups: 0 };
+        let mut hosts = Self {
+            processes,
+            addresses,
+            groups: 0,
+        };
         (0..IDS.len()).try_for_each(|at| hosts.send_peers(at))?;
         Ok(hosts)
     }
 
     /// Sends the addresses of all hosts to the host at position `at`, and waits until that host has started.
     fn send_peers(&mut self, at: usize) -> Result<(), Failure> {
-        let peers: Vec<_> =
-            IDS.iter().zip(&self.addresses).map(|(id, address)| format!("{id}={address}")).collect();
+        let peers: Vec<_> = IDS
+            .iter()
+            .zip(&self.addresses)
+            .map(|(id, address)| format!("{id}={address}"))
+            .collect();
         self.processes[at].ask(peers.join(" ")).map(drop)
     }
 
@@ -185,14 +219,15 @@ impl Hosts {
         thread::sleep(time / 2);
         let (before, began) = (cpu_time(id)?, Instant::now());
         thread::sleep(time);
-        let share =
-            100.0 * cpu_time(id)?.saturating_sub(before).as_secs_f64() / began.elapsed().as_secs_f64();
+        let share = 100.0 * cpu_time(id)?.saturating_sub(before).as_secs_f64()
+            / began.elapsed().as_secs_f64();
         let kib_per_group = |bytes: f64| bytes / f64::from(self.groups) / 1024.0;
         let resident = kib_per_group(self.resident()?.saturating_sub(empty.resident_bytes) as f64);
-        let marginal = 2.0 * kib_per_group(self.resident()?.saturating_sub(resident_at_half) as f64);
+        let marginal =
+            2.0 * kib_per_group(self.resident()?.saturating_sub(resident_at_half) as f64);
         let heap = kib_per_group(ask(&mut self.processes[0], "heap", 0)? - empty.heap_bytes);
-        let [threads, files] =
-            ["task", "fd"].map(|what| fs::read_dir(format!("/proc/{id}/{what}")).map_or(0, Iterator::count));
+        let [threads, files] = ["task", "fd"]
+            .map(|what| fs::read_dir(format!("/proc/{id}/{what}")).map_or(0, Iterator::count));
         println!(
             "| {} {state} | {share:.2} | {heap:.1} | {resident:.1} | {marginal:.1} | {threads} | {files} |",
             self.groups
@@ -209,7 +244,8 @@ impl Hosts {
         let led_again = killed.elapsed().as_secs_f64();
         self.until_all("quiescent", 0)?;
         let started = Instant::now();
-        self.processes.push(spawn(directory, 3, true, &self.addresses[2])?.0);
+        self.processes
+            .push(spawn(directory, 3, true, &self.addresses[2])?.0);
         self.send_peers(2)?;
         ask(&mut self.processes[2], "start", self.groups)?;
         self.until_all("led-without", 0)?;
@@ -227,7 +263,10 @@ fn main() -> Result<(), Failure> {
     if let Some(arguments) = process::arguments() {
         return serve(arguments);
     }
-    let (groups, time) = (number("--groups", 10_000)? as u32, Duration::from_secs(number("--seconds", 5)?));
+    let (groups, time) = (
+        number("--groups", 10_000)? as u32,
+        Duration::from_secs(number("--seconds", 5)?),
+    );
     println!(
         "| groups | % of a core | KiB of heap for each | KiB resident for each | for each of the second half | threads | open files |\n|---|---|---|---|---|---|---|"
     );
@@ -248,7 +287,12 @@ fn main() -> Result<(), Failure> {
         thread::sleep(time);
         let resident_at_half = hosts.resident()?;
         hosts.start_groups(groups, quiesces)?;
-        hosts.print_idle(if quiesces { "quiescent" } else { "active" }, time, empty, resident_at_half)?;
+        hosts.print_idle(
+            if quiesces { "quiescent" } else { "active" },
+            time,
+            empty,
+            resident_at_half,
+        )?;
         if quiesces {
             failovers.push(hosts.fail_over(directory.path())?);
         }

@@ -63,9 +63,16 @@ struct Cluster {
 /// Returns the connected TCP transports of 3 members.
 async fn transports() -> Result<Vec<Tcp>, Failure> {
     let listeners = try_join_all(IDS.map(|_| Tcp::listen("127.0.0.1:0"))).await?;
-    let peers: Vec<_> =
-        IDS.iter().zip(&listeners).map(|(id, it)| (*id, it.local_addr().to_string())).collect();
-    Ok(IDS.iter().zip(listeners).map(|(id, listener)| listener.with_peers(*id, &peers[..])).collect())
+    let peers: Vec<_> = IDS
+        .iter()
+        .zip(&listeners)
+        .map(|(id, it)| (*id, it.local_addr().to_string()))
+        .collect();
+    Ok(IDS
+        .iter()
+        .zip(listeners)
+        .map(|(id, listener)| listener.with_peers(*id, &peers[..]))
+        .collect())
 }
 
 impl Cluster {
@@ -84,18 +91,28 @@ impl Cluster {
                         .start()?,
                 );
             } else {
-                let host = Host::builder("bench", id).storage(SharedFileLog::open(path)?).transport(tcp);
+                let host = Host::builder("bench", id)
+                    .storage(SharedFileLog::open(path)?)
+                    .transport(tcp);
                 hosts.push(host.start()?);
             }
         }
-        let mut cluster =
-            Self { hosts, groups: Vec::new(), runtimes: runtimes.clone(), _directory: directory };
+        let mut cluster = Self {
+            hosts,
+            groups: Vec::new(),
+            runtimes: runtimes.clone(),
+            _directory: directory,
+        };
         if groups == 0 {
             cluster.add(vec![alone]).await?;
         }
         for batch in (1..=groups).collect::<Vec<_>>().chunks(START_BATCH) {
             let members = |group: &u32| {
-                cluster.hosts.iter().map(|host| host.group(*group, IDS, Sink(0)).start()).collect()
+                cluster
+                    .hosts
+                    .iter()
+                    .map(|host| host.group(*group, IDS, Sink(0)).start())
+                    .collect()
             };
             let started = batch.iter().map(members).collect::<Result<_, _>>()?;
             cluster.add(started).await?;
@@ -108,7 +125,12 @@ impl Cluster {
     async fn add(&mut self, groups: Vec<Vec<Node<Sink>>>) -> Result<(), Failure> {
         try_join_all(groups.iter().map(|members| members[0].wait_for_leader())).await?;
         // A write that times out on an overloaded machine does not end the run.
-        join_all(groups.iter().flat_map(|members| (0..WARM_UP).map(|_| members[0].propose(COMMAND)))).await;
+        join_all(
+            groups
+                .iter()
+                .flat_map(|members| (0..WARM_UP).map(|_| members[0].propose(COMMAND))),
+        )
+        .await;
         self.groups.extend(groups);
         Ok(())
     }
@@ -136,14 +158,21 @@ impl Cluster {
     /// its groups round-robin, and shares them with other clients only if there are too few groups.
     async fn load(&self, leaders: &[Node<Sink>], time: Duration) -> Result<Measured, Failure> {
         let (mut loads, mut counters, mut groups_before) = (Vec::new(), Vec::new(), 0);
-        let (failed, cpu_before) =
-            (Arc::new(AtomicUsize::new(0)), cpu_time(process::id()).unwrap_or_default());
+        let (failed, cpu_before) = (
+            Arc::new(AtomicUsize::new(0)),
+            cpu_time(process::id()).unwrap_or_default(),
+        );
         for (id, runtime) in IDS.into_iter().zip(&self.runtimes) {
-            let led: Vec<_> = leaders.iter().filter(|leader| leader.id().0 == id).cloned().collect();
+            let led: Vec<_> = leaders
+                .iter()
+                .filter(|leader| leader.id().0 == id)
+                .cloned()
+                .collect();
             let clients_of = |groups| CLIENTS * groups / leaders.len();
             let clients = clients_of(groups_before + led.len()) - clients_of(groups_before);
             groups_before += led.len();
-            let sent: Arc<Vec<AtomicUsize>> = Arc::new((0..clients).map(|_| AtomicUsize::new(0)).collect());
+            let sent: Arc<Vec<AtomicUsize>> =
+                Arc::new((0..clients).map(|_| AtomicUsize::new(0)).collect());
             counters.push(sent.clone());
             let failed = failed.clone();
             let write = move |client: usize| {
@@ -158,18 +187,31 @@ impl Cluster {
             };
             loads.push(runtime.spawn(closed_loop(clients, time, 8, write)));
         }
-        let mut all = Outcome { per_second: 0.0, latency: Latency::default() };
+        let mut all = Outcome {
+            per_second: 0.0,
+            latency: Latency::default(),
+        };
         for outcome in try_join_all(loads).await? {
             let outcome = outcome?;
             all.per_second += outcome.per_second;
             all.latency.add(&outcome.latency);
         }
-        let cpu = cpu_time(process::id()).unwrap_or_default().saturating_sub(cpu_before);
-        let sent: usize = counters.iter().flat_map(|sent| sent.iter()).map(|sent| sent.load(Relaxed)).sum();
+        let cpu = cpu_time(process::id())
+            .unwrap_or_default()
+            .saturating_sub(cpu_before);
+        let sent: usize = counters
+            .iter()
+            .flat_map(|sent| sent.iter())
+            .map(|sent| sent.load(Relaxed))
+            .sum();
         let failed = failed.load(Relaxed);
         let [sent, written] = [sent, sent - failed].map(|count| f64::from(count as u32));
         all.per_second *= written / sent;
-        Ok(Measured { outcome: all, cpu_micros: cpu.as_secs_f64() * 1e6 / written, failed })
+        Ok(Measured {
+            outcome: all,
+            cpu_micros: cpu.as_secs_f64() * 1e6 / written,
+            failed,
+        })
     }
 
     async fn stop(self) {
@@ -179,11 +221,22 @@ impl Cluster {
 }
 
 /// Measures the latency of single writes, 1.5 to 3.5 ms apart. A thread sleeps between them, because tokio's timer has a resolution of 1 ms.
-async fn sparse_writes(cluster: &Cluster, leader: &Node<Sink>, time: Duration) -> Result<Latency, Failure> {
-    let (runtime, leader) = (&cluster.runtimes[leader.id().0 as usize - 1], leader.clone());
+async fn sparse_writes(
+    cluster: &Cluster,
+    leader: &Node<Sink>,
+    time: Duration,
+) -> Result<Latency, Failure> {
+    let (runtime, leader) = (
+        &cluster.runtimes[leader.id().0 as usize - 1],
+        leader.clone(),
+    );
     let writes = async move {
         let (began, mut latency) = (Instant::now(), Latency::default());
-        for pause_micros in (1500..3500).step_by(137).cycle().take_while(|_| began.elapsed() < time) {
+        for pause_micros in (1500..3500)
+            .step_by(137)
+            .cycle()
+            .take_while(|_| began.elapsed() < time)
+        {
             let sent_at = spawn_blocking(move || {
                 thread::sleep(Duration::from_micros(pause_micros));
                 Instant::now()
@@ -216,8 +269,10 @@ async fn print_light_latency(
     let ([mut alone, mut beside], mut rates) = (<[Latency; 2]>::default(), Vec::new());
     for _ in 0..rounds {
         alone.add(&sparse_writes(cluster, light, time).await?);
-        let (load, measured) =
-            tokio::try_join!(cluster.load(heavy, time), sparse_writes(cluster, light, time * 6 / 5))?;
+        let (load, measured) = tokio::try_join!(
+            cluster.load(heavy, time),
+            sparse_writes(cluster, light, time * 6 / 5)
+        )?;
         beside.add(&measured);
         rates.push(load.outcome.per_second);
     }
@@ -246,7 +301,12 @@ async fn print_interference(cluster: &Cluster, time: Duration, rounds: u64) -> R
 /// Returns the comma-separated numbers after the option `name` on the command line, or those of `default` if the option is absent.
 fn numbers(name: &str, default: &str) -> Result<Vec<u32>, Failure> {
     let list = env::args().skip_while(|argument| argument != name).nth(1);
-    Ok(list.as_deref().unwrap_or(default).split(',').map(str::parse).collect::<Result<_, _>>()?)
+    Ok(list
+        .as_deref()
+        .unwrap_or(default)
+        .split(',')
+        .map(str::parse)
+        .collect::<Result<_, _>>()?)
 }
 
 fn main() -> Result<(), Failure> {
@@ -255,18 +315,28 @@ fn main() -> Result<(), Failure> {
             0 => println!("\nEach host has a runtime with 1 thread:\n"),
             _ => println!("\nThe hosts share a runtime with {threads} thread(s):\n"),
         }
-        let runtime =
-            |_| Builder::new_multi_thread().worker_threads(threads.max(1) as usize).enable_all().build();
-        let runtimes: Vec<Runtime> =
-            (0..if threads == 0 { 3 } else { 1 }).map(runtime).collect::<Result<_, _>>()?;
-        runtimes[0].block_on(measure(&[0, 1, 2].map(|at| runtimes[at % runtimes.len()].handle().clone())))?;
+        let runtime = |_| {
+            Builder::new_multi_thread()
+                .worker_threads(threads.max(1) as usize)
+                .enable_all()
+                .build()
+        };
+        let runtimes: Vec<Runtime> = (0..if threads == 0 { 3 } else { 1 })
+            .map(runtime)
+            .collect::<Result<_, _>>()?;
+        runtimes[0].block_on(measure(
+            &[0, 1, 2].map(|at| runtimes[at % runtimes.len()].handle().clone()),
+        ))?;
     }
     Ok(())
 }
 
 /// Measures each number of groups in rotating order, and prints the tables.
 async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
-    let (time, rounds) = (Duration::from_millis(number("--millis", 600)?), number("--rounds", 3)?);
+    let (time, rounds) = (
+        Duration::from_millis(number("--millis", 600)?),
+        number("--rounds", 3)?,
+    );
     let (counts, mut clusters) = (numbers("--groups", "1,16,256,1024,10000")?, Vec::new());
     for count in &counts {
         clusters.push(Cluster::start(*count, runtimes).await?);
@@ -274,7 +344,11 @@ async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
     let mut results: Vec<Vec<Measured>> = counts.iter().map(|_| Vec::new()).collect();
     for round in 0..rounds as usize {
         for at in (0..counts.len()).map(|at| (at + round) % counts.len()) {
-            results[at].push(clusters[at].load(&clusters[at].leaders().await?, time).await?);
+            results[at].push(
+                clusters[at]
+                    .load(&clusters[at].leaders().await?, time)
+                    .await?,
+            );
             clusters[at].quiesce().await;
         }
     }
@@ -293,14 +367,26 @@ fn print_rates(counts: &[u32], results: &[Vec<Measured>]) {
     );
     println!("|---|---|---|---|---|---|---|");
     for (count, rounds) in counts.iter().zip(results) {
-        let median_of = |figure: fn(&Measured) -> f64| median(&rounds.iter().map(figure).collect::<Vec<_>>());
-        let share =
-            |(it, first): (&Measured, &Measured)| 100.0 * it.outcome.per_second / first.outcome.per_second;
+        let median_of =
+            |figure: fn(&Measured) -> f64| median(&rounds.iter().map(figure).collect::<Vec<_>>());
+        let share = |(it, first): (&Measured, &Measured)| {
+            100.0 * it.outcome.per_second / first.outcome.per_second
+        };
         println!(
             "| {} | {:.0} | {:.0} | {:.2} | {:.2} | {:.1} | {} |",
-            if *count == 0 { "1, without a host".to_owned() } else { count.to_string() },
+            if *count == 0 {
+                "1, without a host".to_owned()
+            } else {
+                count.to_string()
+            },
             median_of(|it| it.outcome.per_second),
-            median(&rounds.iter().zip(&results[0]).map(share).collect::<Vec<_>>()),
+            median(
+                &rounds
+                    .iter()
+                    .zip(&results[0])
+                    .map(share)
+                    .collect::<Vec<_>>()
+            ),
             median_of(|it| it.outcome.latency.ms_at(0.5)),
             median_of(|it| it.outcome.latency.ms_at(0.99)),
             median_of(|it| it.cpu_micros),

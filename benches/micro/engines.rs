@@ -37,5 +37,9 @@ fn commit<E: Engine>(bencher: Bencher<'_, '_>, in_flight: usize) {
         trio.compact();
         trio.round(in_flight)
     });
-    assert_eq!(trio.committed() - before, proposed, "every proposed command is committed");
+    assert_eq!(
+        trio.committed() - before,
+        proposed,
+        "every proposed command is committed"
+    );
 }

@@ -10,14 +10,28 @@ use quorate::storage::record;
 const PAYLOADS: [usize; 3] = [16, 256, 4096];
 
 fn entry(payload: usize) -> Entry {
-    Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, Bytes::from(vec![7; payload]))
+    Entry::new(
+        EntryKind::Commands,
+        1,
+        ProposalId::default(),
+        LogTime::ZERO,
+        Bytes::from(vec![7; payload]),
+    )
 }
 
 /// Measures the creation of an entry, including its checksum.
 #[divan::bench(args = PAYLOADS)]
 fn make(bencher: Bencher<'_, '_>, payload: usize) {
     let body = Bytes::from(vec![7; payload]);
-    let make = || Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, body.clone());
+    let make = || {
+        Entry::new(
+            EntryKind::Commands,
+            1,
+            ProposalId::default(),
+            LogTime::ZERO,
+            body.clone(),
+        )
+    };
     bencher.counter(BytesCount::new(payload)).bench(make);
 }
 
@@ -35,5 +49,7 @@ fn decode(bencher: Bencher<'_, '_>, payload: usize) {
     let mut bytes = BytesMut::new();
     record::encode(&entry(payload), &mut bytes);
     let bytes = bytes.freeze();
-    bencher.counter(BytesCount::new(payload)).bench(|| record::decode(&mut bytes.clone()));
+    bencher
+        .counter(BytesCount::new(payload))
+        .bench(|| record::decode(&mut bytes.clone()));
 }

@@ -7,9 +7,9 @@ use std::error::Error;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    After, Commands, Effects, Engine, Entry, EntryKind, EntryRange, Event, FlowLimits, Incarnation, Index,
-    LogSummary, LogTime, Membership, NodeId, Op, Outgoing, ProposalId, Role, Sent, Setup, Time, Timing,
-    WriteSeq,
+    After, Commands, Effects, Engine, Entry, EntryKind, EntryRange, Event, FlowLimits, Incarnation,
+    Index, LogSummary, LogTime, Membership, NodeId, Op, Outgoing, ProposalId, Role, Sent, Setup,
+    Time, Timing, WriteSeq,
 };
 
 type Failure = Box<dyn Error + Send + Sync>;
@@ -122,10 +122,24 @@ impl<E: Engine> Trio<E> {
 
     /// Proposes the command `count` times at the leader, and delivers all messages. Followers learn the final commit index in the next round.
     pub(crate) fn round(&mut self, count: usize) -> Result<(), Failure> {
-        let body = if count == 1 { self.single_body.clone() } else { self.batch_body(count)? };
+        let body = if count == 1 {
+            self.single_body.clone()
+        } else {
+            self.batch_body(count)?
+        };
         self.sequence += 1;
-        let proposal = ProposalId { node: NodeId(1), incarnation: Incarnation(1), sequence: self.sequence };
-        let entry = Entry::new(EntryKind::Commands, count as u32, proposal, LogTime::ZERO, body);
+        let proposal = ProposalId {
+            node: NodeId(1),
+            incarnation: Incarnation(1),
+            sequence: self.sequence,
+        };
+        let entry = Entry::new(
+            EntryKind::Commands,
+            count as u32,
+            proposal,
+            LogTime::ZERO,
+            body,
+        );
         self.step(self.leader, Event::Propose(entry));
         self.deliver_all();
         Ok(())
@@ -158,11 +172,25 @@ impl<E: Engine> Trio<E> {
     /// Delivers messages until none is in flight.
     fn deliver_all(&mut self) {
         while let Some((from, mut messages)) = self.network.messages.pop_front() {
-            for Outgoing { to, message, entries, .. } in messages.drain(..) {
+            for Outgoing {
+                to,
+                message,
+                entries,
+                ..
+            } in messages.drain(..)
+            {
                 let mut block = entries.and_then(|_| self.network.blocks.pop_front());
                 let entries = block.as_deref_mut().unwrap_or_default();
                 let member = &mut self.members[to.0 as usize - 1];
-                member.engine.step(self.now, Event::Message { from, message, entries }, &mut member.effects);
+                member.engine.step(
+                    self.now,
+                    Event::Message {
+                        from,
+                        message,
+                        entries,
+                    },
+                    &mut member.effects,
+                );
                 member.process_effects(self.now, to, &mut self.network);
                 if let Some(mut block) = block {
                     block.clear();
@@ -189,11 +217,13 @@ impl<E: Engine> Member<E> {
             }
             let written = self.effects.newest_write();
             if !self.sent.is_empty() {
-                self.engine.step(now, Event::Sent(&self.sent), &mut self.effects);
+                self.engine
+                    .step(now, Event::Sent(&self.sent), &mut self.effects);
                 self.sent.clear();
             } else if self.durable < written {
                 self.durable = written;
-                self.engine.step(now, Event::Durable(written), &mut self.effects);
+                self.engine
+                    .step(now, Event::Durable(written), &mut self.effects);
             } else {
                 return self.flush_outbox(id, network);
             }
@@ -205,13 +235,21 @@ impl<E: Engine> Member<E> {
         if let Some((_, batch)) = self.effects.take_batch() {
             batch.into_ops().for_each(|op| self.write(op));
         }
-        for (to, range) in
-            self.effects.sends.iter().filter_map(|outgoing| Some((outgoing.to, outgoing.entries?)))
+        for (to, range) in self
+            .effects
+            .sends
+            .iter()
+            .filter_map(|outgoing| Some((outgoing.to, outgoing.entries?)))
         {
             let mut block = network.free_blocks.pop().unwrap_or_default();
             let bytes = self.read(range, &mut block);
             let last = Index(range.first.0 + block.len() as u64 - 1);
-            self.sent.push(Sent { to, first: range.first, last, bytes });
+            self.sent.push(Sent {
+                to,
+                first: range.first,
+                last,
+                bytes,
+            });
             network.blocks.push_back(block);
         }
         if self.outbox.is_empty() {
@@ -224,7 +262,11 @@ impl<E: Engine> Member<E> {
         while self.applied < committed {
             self.applied = self.applied.next();
             let entry = &self.log[self.position(self.applied)];
-            self.commands += u64::from(if entry.kind == EntryKind::Commands { entry.count } else { 0 });
+            self.commands += u64::from(if entry.kind == EntryKind::Commands {
+                entry.count
+            } else {
+                0
+            });
         }
     }
 
@@ -237,7 +279,11 @@ impl<E: Engine> Member<E> {
         match op {
             Op::Put(entry) => {
                 let position = self.position(entry.index);
-                if position == self.log.len() { self.log.push(entry) } else { self.log[position] = entry }
+                if position == self.log.len() {
+                    self.log.push(entry)
+                } else {
+                    self.log[position] = entry
+                }
             }
             Op::TruncateFrom(from) => self.log.truncate(self.position(from)),
             Op::HardState(_) | Op::Compact { .. } | Op::SnapshotMark(_) | Op::Watermark(_) => {}
@@ -260,11 +306,14 @@ impl<E: Engine> Member<E> {
     /// Sends the outbox. Drops each message that waited for a write and fails `Engine::still_true`.
     fn flush_outbox(&mut self, id: NodeId, network: &mut Network<E::Message>) {
         let engine = &self.engine;
-        self.outbox
-            .retain(|outgoing| matches!(outgoing.after, After::Now) || engine.still_true(&outgoing.message));
+        self.outbox.retain(|outgoing| {
+            matches!(outgoing.after, After::Now) || engine.still_true(&outgoing.message)
+        });
         if !self.outbox.is_empty() {
-            let messages =
-                std::mem::replace(&mut self.outbox, network.free_messages.pop().unwrap_or_default());
+            let messages = std::mem::replace(
+                &mut self.outbox,
+                network.free_messages.pop().unwrap_or_default(),
+            );
             network.messages.push_back((id, messages));
         }
     }

@@ -40,7 +40,10 @@ impl Cluster {
     }
 
     /// Starts a cluster like [`in_memory`](Self::in_memory), with the engine `E` and `config`.
-    pub async fn in_memory_with<E: Engine>(count: u64, config: NodeConfig) -> Result<Self, Failure> {
+    pub async fn in_memory_with<E: Engine>(
+        count: u64,
+        config: NodeConfig,
+    ) -> Result<Self, Failure> {
         let network = LocalNetwork::new();
         let started: Result<Vec<_>, _> = (1..=count)
             .map(|id| {
@@ -67,7 +70,10 @@ impl Cluster {
         for _ in 0..count {
             listeners.push(Tcp::listen("127.0.0.1:0").await?);
         }
-        let peers: Vec<_> = (1..).zip(&listeners).map(|(id, it)| (id, it.local_addr().to_string())).collect();
+        let peers: Vec<_> = (1..)
+            .zip(&listeners)
+            .map(|(id, it)| (id, it.local_addr().to_string()))
+            .collect();
         let (mut nodes, mut disks) = (Vec::new(), Vec::new());
         for (id, listener) in (1_u64..).zip(listeners) {
             let disk = DiskFaults::default();
@@ -98,7 +104,12 @@ impl Cluster {
             .position(|node| node.id() == leader)
             .ok_or("the leader is not a node of the cluster")?;
         nodes[leader].propose(command(PAYLOAD_BYTES)?).await?;
-        Ok(Self { nodes, leader, disks, _dir: dir })
+        Ok(Self {
+            nodes,
+            leader,
+            disks,
+            _dir: dir,
+        })
     }
 
     /// Returns the node that was the leader when the cluster started.
@@ -165,7 +176,8 @@ impl Cluster {
 /// Waits until the new log in `directory` has preallocated its next segment. That one-time write of zeros would distort measurements.
 async fn wait_for_preallocation(directory: &Path) -> Result<(), Failure> {
     // A new log has a header-only segment 1 and writes to segment 2, so segment 3 is the preallocated file.
-    let is_next_segment = |file: std::fs::DirEntry| file.file_name().to_string_lossy().ends_with("3.wal");
+    let is_next_segment =
+        |file: std::fs::DirEntry| file.file_name().to_string_lossy().ends_with("3.wal");
     let filled = async {
         while !std::fs::read_dir(directory)?.flatten().any(is_next_segment) {
             sleep(Duration::from_millis(20)).await;

@@ -54,7 +54,11 @@ pub struct SlowDisk {
 impl SlowDisk {
     /// Wraps `inner`, with the delays that `faults` sets.
     pub fn new(inner: FileLog, faults: DiskFaults) -> Self {
-        Self { inner, faults, delayed: None }
+        Self {
+            inner,
+            faults,
+            delayed: None,
+        }
     }
 }
 

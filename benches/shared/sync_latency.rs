@@ -19,7 +19,11 @@ pub fn sync_latency(dir: &Path, files: usize, time: Duration) -> io::Result<Late
         let writers: Vec<_> = (0..files).map(write).collect();
         let mut all = Latency::default();
         for writer in writers {
-            all.add(&writer.join().map_err(|_| io::Error::other("a writer panicked"))??);
+            all.add(
+                &writer
+                    .join()
+                    .map_err(|_| io::Error::other("a writer panicked"))??,
+            );
         }
         Ok(all)
     })

@@ -37,14 +37,18 @@ pub(crate) fn measure(plan: &Plan) -> Result<(), Failure> {
     for round in 0..plan.rounds {
         let files = directory.path().join("files");
         fs::create_dir(&files)?;
-        let plain =
-            || FileTransfer::new(files.clone(), plan.state.bytes(), None).write_source(Duration::ZERO);
+        let plain = || {
+            FileTransfer::new(files.clone(), plan.state.bytes(), None).write_source(Duration::ZERO)
+        };
         let backup = || back_up(&address, &files.join("backup"));
-        let mut operations: [(&str, &dyn Fn() -> _); 2] = [("a plain file", &plain), ("a backup", &backup)];
+        let mut operations: [(&str, &dyn Fn() -> _); 2] =
+            [("a plain file", &plain), ("a backup", &backup)];
         // Alternate the order, because the disk may still be busy with the first operation when the second begins.
         operations.rotate_left(round as usize % 2);
         measure_during(leader, plan, "nothing", &|| Ok(()))?;
-        operations.into_iter().try_for_each(|(name, work)| measure_during(leader, plan, name, work))?;
+        operations
+            .into_iter()
+            .try_for_each(|(name, work)| measure_during(leader, plan, name, work))?;
         fs::remove_dir_all(&files)?;
         // Wait until the disk has freed the files, and the leader has compacted its log.
         sleep(MARGIN * (1 + (plan.state.bytes() >> 29) as u32));
@@ -54,17 +58,32 @@ pub(crate) fn measure(plan: &Plan) -> Result<(), Failure> {
 
 /// Starts 3 members and fills the state. The first member is the leader, and has a snapshot.
 fn start(plan: &Plan, directory: &Path) -> Result<Vec<Process>, Failure> {
-    let peers = (1..).zip(free_ports::<3>()).map(|(id, port)| format!("{id}=127.0.0.1:{port}"));
+    let peers = (1..)
+        .zip(free_ports::<3>())
+        .map(|(id, port)| format!("{id}=127.0.0.1:{port}"));
     let peers: Vec<String> = peers.collect();
     let member = |id: u64| {
         let (id, never) = (id.to_string(), u64::MAX.to_string());
-        let arguments = ["member", &id, &directory.join(&id).display().to_string(), "0", &never, "bootstrap"]
-            .map(str::to_owned);
+        let arguments = [
+            "member",
+            &id,
+            &directory.join(&id).display().to_string(),
+            "0",
+            &never,
+            "bootstrap",
+        ]
+        .map(str::to_owned);
         Process::started(arguments.into_iter().chain(peers.iter().cloned()))
     };
     let mut members = (1..=3).map(member).collect::<Result<Vec<_>, _>>()?;
     // The second snapshot waits for the compaction of the entries that filled the state, which must not count as a cost of the backup.
-    for request in ["lead", &format!("fill {}", plan.state), "take-snapshot", "take-snapshot", "lead"] {
+    for request in [
+        "lead",
+        &format!("fill {}", plan.state),
+        "take-snapshot",
+        "take-snapshot",
+        "lead",
+    ] {
         members[0].ask(request)?;
     }
     Ok(members)
@@ -102,12 +121,21 @@ fn measure_during(
 
 /// Streams a backup from the client listener at `address` into `file`.
 fn back_up(address: &str, file: &Path) -> Result<(), Failure> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let (admin, (to, from)) =
-            (AdminClient::remote("snapshot", [address], None), duplex(paced::PIECE_BYTES));
-        let (sent, stored) = join(admin.backup(to), paced::store(from, File::create(file)?.into())).await;
-        stored?;
-        sent?;
-        Ok(())
-    })
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(async {
+            let (admin, (to, from)) = (
+                AdminClient::remote("snapshot", [address], None),
+                duplex(paced::PIECE_BYTES),
+            );
+            let (sent, stored) = join(
+                admin.backup(to),
+                paced::store(from, File::create(file)?.into()),
+            )
+            .await;
+            stored?;
+            sent?;
+            Ok(())
+        })
 }

@@ -61,8 +61,10 @@ pub(crate) struct Transfer {
 impl Cluster {
     /// Starts the members, fills the state, and waits for the leader's first snapshot.
     pub(crate) fn start(plan: &Plan, directory: &Path) -> Result<Self, Failure> {
-        let peers: Vec<String> =
-            (1..).zip(free_ports::<MEMBERS>()).map(|(id, port)| format!("{id}=127.0.0.1:{port}")).collect();
+        let peers: Vec<String> = (1..)
+            .zip(free_ports::<MEMBERS>())
+            .map(|(id, port)| format!("{id}=127.0.0.1:{port}"))
+            .collect();
         let state_bytes = measure_state_memory(plan, directory)?;
         let bytes = plan.state.bytes();
         let mut cluster = Self {
@@ -95,7 +97,10 @@ impl Cluster {
 
     /// Returns the estimated duration of one transfer, in seconds.
     fn seconds(&self) -> u64 {
-        let (bytes, rate) = (self.plan.state.bytes(), self.plan.bytes_per_second.unwrap_or(256 << 20));
+        let (bytes, rate) = (
+            self.plan.state.bytes(),
+            self.plan.bytes_per_second.unwrap_or(256 << 20),
+        );
         bytes / rate + (bytes >> 26) + 3
     }
 
@@ -104,9 +109,18 @@ impl Cluster {
         let directory = self.directory.join(id.to_string());
         let rate = self.plan.bytes_per_second.unwrap_or_default();
         let entries = if id == 1 { self.entries } else { u64::MAX };
-        let arguments = ["member".to_owned(), id.to_string(), directory.display().to_string()];
+        let arguments = [
+            "member".to_owned(),
+            id.to_string(),
+            directory.display().to_string(),
+        ];
         let options = [rate.to_string(), entries.to_string(), mode.to_owned()];
-        Process::started(arguments.into_iter().chain(options).chain(peers.iter().cloned()))
+        Process::started(
+            arguments
+                .into_iter()
+                .chain(options)
+                .chain(peers.iter().cloned()),
+        )
     }
 
     fn leader(&mut self) -> &mut Process {
@@ -175,7 +189,10 @@ impl Cluster {
         p99.whole = self.end()?;
         self.file_transfer.remove_received()?;
         if self.leader().ask("snapshot")? != before {
-            return Err("the leader took a snapshot during the baseline transfer: use a smaller state".into());
+            return Err(
+                "the leader took a snapshot during the baseline transfer: use a smaller state"
+                    .into(),
+            );
         }
         sleep(PAUSE);
         Ok(p99)
@@ -234,13 +251,23 @@ impl Cluster {
         fs::remove_dir_all(self.directory.join(id.to_string()))?;
         sleep(PAUSE);
         let overwritten = written * self.plan.state.value_bytes;
-        Ok(Transfer { p99, sender_before, sender_growth, overwritten, receiver })
+        Ok(Transfer {
+            p99,
+            sender_before,
+            sender_growth,
+            overwritten,
+            receiver,
+        })
     }
 
     /// Returns true while the leader is writing a snapshot.
     fn is_writing(&self) -> Result<bool, Failure> {
         for file in fs::read_dir(self.directory.join("1").join("snapshots"))? {
-            if file?.path().extension().is_some_and(|extension| extension == "new") {
+            if file?
+                .path()
+                .extension()
+                .is_some_and(|extension| extension == "new")
+            {
                 return Ok(true);
             }
         }
@@ -252,7 +279,11 @@ impl Cluster {
 fn measure_state_memory(plan: &Plan, directory: &Path) -> Result<u64, Failure> {
     let file = directory.join("state");
     let name = file.display().to_string();
-    drop(Process::started(["write-snapshot".to_owned(), plan.state.to_string(), name.clone()])?);
+    drop(Process::started([
+        "write-snapshot".to_owned(),
+        plan.state.to_string(),
+        name.clone(),
+    ])?);
     let mut child = Process::start(["measure-memory".to_owned(), name])?;
     let bytes = child.read_response()?.parse()?;
     fs::remove_file(file)?;
@@ -262,8 +293,12 @@ fn measure_state_memory(plan: &Plan, directory: &Path) -> Result<u64, Failure> {
 impl fmt::Display for Latencies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:.2} ms", self.whole)?;
-        let [written, sent, restored] =
-            self.phases.map(|(p99, took)| format!("{p99:.2} in {:.1} s", took.as_secs_f64()));
-        write!(f, " (written: {written}, sent: {sent}, restored: {restored})")
+        let [written, sent, restored] = self
+            .phases
+            .map(|(p99, took)| format!("{p99:.2} in {:.1} s", took.as_secs_f64()));
+        write!(
+            f,
+            " (written: {written}, sent: {sent}, restored: {restored})"
+        )
     }
 }

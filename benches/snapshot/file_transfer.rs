@@ -24,7 +24,11 @@ pub(crate) struct FileTransfer {
 impl FileTransfer {
     /// Creates a transfer of `bytes` bytes, with its files in `directory` and an optional rate limit for sending.
     pub(crate) const fn new(directory: PathBuf, bytes: u64, bytes_per_second: Option<u64>) -> Self {
-        Self { directory, bytes, bytes_per_second }
+        Self {
+            directory,
+            bytes,
+            bytes_per_second,
+        }
     }
 
     /// Writes the source file evenly over the duration `takes`, and replaces the previous source file.
@@ -50,15 +54,23 @@ impl FileTransfer {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let socket = TcpStream::connect(listener.local_addr()?)?;
         let sender = thread::spawn(move || send(File::open(source)?, socket, rate));
-        let receiver = thread::spawn(move || receive(&listener, SyncedFile::create(&received)?, bytes));
-        receiver.join().map_err(|_| "the receiver of a file panicked")??;
-        sender.join().map_err(|_| "the sender of a file panicked")??;
+        let receiver =
+            thread::spawn(move || receive(&listener, SyncedFile::create(&received)?, bytes));
+        receiver
+            .join()
+            .map_err(|_| "the receiver of a file panicked")??;
+        sender
+            .join()
+            .map_err(|_| "the sender of a file panicked")??;
         Ok(())
     }
 
     /// Reads the received file.
     pub(crate) fn read_received(&self) -> Result<(), Failure> {
-        let (mut file, mut chunk) = (File::open(self.directory.join("received"))?, vec![0; CHUNK_BYTES]);
+        let (mut file, mut chunk) = (
+            File::open(self.directory.join("received"))?,
+            vec![0; CHUNK_BYTES],
+        );
         while file.read(&mut chunk)? > 0 {}
         Ok(())
     }
@@ -78,7 +90,11 @@ struct SyncedFile {
 
 impl SyncedFile {
     fn create(path: &std::path::Path) -> io::Result<Self> {
-        Ok(Self { file: File::create(path)?, written: 0, synced: 0 })
+        Ok(Self {
+            file: File::create(path)?,
+            written: 0,
+            synced: 0,
+        })
     }
 
     fn write(&mut self, chunk: &[u8]) -> io::Result<()> {

@@ -56,11 +56,20 @@ impl Load {
     /// Starts to overwrite random keys, on the current runtime. A write's latency counts from its scheduled time.
     pub(crate) fn begin(node: Node<Store>, per_second: u64, state: State) -> Result<Self, Failure> {
         let histogram = || Histogram::new_with_bounds(1, 120_000_000, 3);
-        let latency =
-            Mutex::new(Latency { whole: histogram()?, lap: histogram()?, longest_stall: Duration::ZERO });
-        let shared =
-            Arc::new(Shared { should_stop: AtomicBool::new(false), written: AtomicU64::new(0), latency });
-        Ok(Self { writer: tokio::spawn(write(node, per_second, state, Arc::clone(&shared))), shared })
+        let latency = Mutex::new(Latency {
+            whole: histogram()?,
+            lap: histogram()?,
+            longest_stall: Duration::ZERO,
+        });
+        let shared = Arc::new(Shared {
+            should_stop: AtomicBool::new(false),
+            written: AtomicU64::new(0),
+            latency,
+        });
+        Ok(Self {
+            writer: tokio::spawn(write(node, per_second, state, Arc::clone(&shared))),
+            shared,
+        })
     }
 
     /// Returns the number of completed writes.
@@ -70,7 +79,11 @@ impl Load {
 
     /// Returns the p99 latency, in milliseconds, of the writes that completed since the previous call.
     pub(crate) fn lap(&self) -> f64 {
-        let mut latency = self.shared.latency.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut latency = self
+            .shared
+            .latency
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         let p99 = p99_ms(&latency.lap);
         latency.lap.reset();
         p99
@@ -80,13 +93,24 @@ impl Load {
     pub(crate) async fn end(self) -> Result<LoadSummary, Failure> {
         self.shared.should_stop.store(true, Ordering::Relaxed);
         self.writer.await?;
-        let latency = self.shared.latency.lock().unwrap_or_else(PoisonError::into_inner);
+        let latency = self
+            .shared
+            .latency
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if latency.whole.is_empty() {
             return Err("nothing was written".into());
         }
-        let [slowest, longest_stall] = [Duration::from_micros(latency.whole.max()), latency.longest_stall]
-            .map(|time| time.as_secs_f64() * 1000.0);
-        Ok(LoadSummary { p99: p99_ms(&latency.whole), slowest, longest_stall })
+        let [slowest, longest_stall] = [
+            Duration::from_micros(latency.whole.max()),
+            latency.longest_stall,
+        ]
+        .map(|time| time.as_secs_f64() * 1000.0);
+        Ok(LoadSummary {
+            p99: p99_ms(&latency.whole),
+            slowest,
+            longest_stall,
+        })
     }
 }
 
@@ -108,7 +132,9 @@ async fn write(node: Node<Store>, per_second: u64, state: State, shared: Arc<Sha
         owed_milliwrites += per_second;
         let write = |_| {
             // Knuth's 64-bit linear congruential generator. Only its upper bits are random.
-            number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            number = number
+                .wrapping_mul(6_364_136_223_846_793_005)
+                .wrapping_add(1_442_695_040_888_963_407);
             node.propose(state.overwrite(number >> 20))
         };
         let writes: Vec<_> = (0..owed_milliwrites / 1000).map(write).collect();
@@ -116,18 +142,28 @@ async fn write(node: Node<Store>, per_second: u64, state: State, shared: Arc<Sha
         let shared = Arc::clone(&shared);
         running.spawn(async move {
             let responses = join_all(writes).await;
-            let took = if responses.iter().all(Result::is_ok) { due.elapsed() } else { FAILED_LATENCY };
+            let took = if responses.iter().all(Result::is_ok) {
+                due.elapsed()
+            } else {
+                FAILED_LATENCY
+            };
             let (micros, count) = (took.as_micros() as u64, responses.len() as u64);
             shared.written.fetch_add(count, Ordering::Relaxed);
             if due > begin + WARM_UP {
-                let mut latency = shared.latency.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut latency = shared
+                    .latency
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner);
                 latency.whole.saturating_record_n(micros, count);
                 latency.lap.saturating_record_n(micros, count);
             }
         });
         while running.try_join_next().is_some() {}
     }
-    shared.latency.lock().unwrap_or_else(PoisonError::into_inner).longest_stall =
-        longest_stall.max(last_tick.elapsed());
+    shared
+        .latency
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .longest_stall = longest_stall.max(last_tick.elapsed());
     while running.join_next().await.is_some() {}
 }

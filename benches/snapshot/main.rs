@@ -70,7 +70,9 @@ impl Plan {
 fn main() -> Result<(), Failure> {
     match benches::process::arguments() {
         Some(arguments) => process::run(&arguments),
-        None if std::env::args().any(|argument| argument == "--backup") => backup::measure(&Plan::parse()?),
+        None if std::env::args().any(|argument| argument == "--backup") => {
+            backup::measure(&Plan::parse()?)
+        }
         None => measure(&Plan::parse()?),
     }
 }
@@ -79,7 +81,9 @@ fn main() -> Result<(), Failure> {
 fn measure(plan: &Plan) -> Result<(), Failure> {
     let directory = tempfile::tempdir()?;
     let mut cluster = Cluster::start(plan, directory.path())?;
-    let rate = plan.bytes_per_second.map_or("no limit".to_owned(), |rate| format!("{} MiB/s", rate >> 20));
+    let rate = plan.bytes_per_second.map_or("no limit".to_owned(), |rate| {
+        format!("{} MiB/s", rate >> 20)
+    });
     println!(
         "a state of {} keys, {} MiB as a snapshot and {} MiB in memory; {rate}; {} writes/s of {} bytes, files synced",
         plan.state.keys,
@@ -103,7 +107,14 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
             "p99 {idle:.2} ms idle, {baseline} beside a plain file transfer, {} beside the snapshot",
             transfer.p99
         );
-        let Transfer { p99, sender_before, sender_growth, overwritten, receiver, .. } = transfer;
+        let Transfer {
+            p99,
+            sender_before,
+            sender_growth,
+            overwritten,
+            receiver,
+            ..
+        } = transfer;
         println!(
             "    the sender had {} MiB and grew by {} MiB, of which {} MiB overwritten; the receiver had {} MiB at most",
             sender_before >> 20,
@@ -112,7 +123,8 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
             receiver >> 20
         );
         sender_extra = sender_extra.max(sender_growth.cast_signed() - overwritten.cast_signed());
-        receiver_extra = receiver_extra.max(receiver.cast_signed() - cluster.state_bytes.cast_signed());
+        receiver_extra =
+            receiver_extra.max(receiver.cast_signed() - cluster.state_bytes.cast_signed());
         ratios.push(p99.whole / baseline.whole);
     }
     println!("ratios {ratios:.2?}, median {:.2}", median(&ratios));

@@ -33,15 +33,30 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
         ["write-snapshot", state, into] => write_snapshot(state.parse()?, Path::new(into)),
         ["measure-memory", from] => measure_memory(Path::new(from)),
         ["member", id, directory, rate, entries, mode, ref peers @ ..] => {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
             runtime.block_on(async {
                 let config = NodeConfig::default()
                     .snapshot_every_bytes(u64::MAX)
                     .snapshot_every_entries(entries.parse()?)
                     .keep_bytes(1 << 20);
-                let node =
-                    start(id.parse()?, Path::new(directory), rate.parse()?, config, mode, peers).await?;
-                MemberServer { node, load: None, listener: None }.serve().await
+                let node = start(
+                    id.parse()?,
+                    Path::new(directory),
+                    rate.parse()?,
+                    config,
+                    mode,
+                    peers,
+                )
+                .await?;
+                MemberServer {
+                    node,
+                    load: None,
+                    listener: None,
+                }
+                .serve()
+                .await
             })
         }
         _ => Err("unknown kind of child process".into()),
@@ -52,7 +67,14 @@ pub(crate) fn run(arguments: &[String]) -> Result<(), Failure> {
 fn write_snapshot(state: State, into: &Path) -> Result<(), Failure> {
     let mut store = Store::default();
     for command in state.commands() {
-        store.apply(ApplyContext { index: Index(1), offset: 0, time: LogTime(1) }, command);
+        store.apply(
+            ApplyContext {
+                index: Index(1),
+                offset: 0,
+                time: LogTime(1),
+            },
+            command,
+        );
     }
     store.snapshot().write_to(&mut File::create(into)?)?;
     respond("done");
@@ -81,16 +103,27 @@ async fn start(
     peers: &[&str],
 ) -> Result<Node<Store>, Failure> {
     let peers = peers_of(peers)?;
-    let address = peers.iter().find(|(peer, _)| *peer == id).ok_or("the member has no address")?.1;
+    let address = peers
+        .iter()
+        .find(|(peer, _)| *peer == id)
+        .ok_or("the member has no address")?
+        .1;
     let tcp = TcpConfig::default().bulk_bytes_per_second_max((rate > 0).then_some(rate));
     let members: Vec<NodeId> = peers.iter().map(|(peer, _)| NodeId(*peer)).collect();
-    let transport = Tcp::listen(address).await?.with_peers(id, peers).with_config(tcp);
+    let transport = Tcp::listen(address)
+        .await?
+        .with_peers(id, peers)
+        .with_config(tcp);
     let builder = Node::<Store>::builder("snapshot", id, members, Store::default())
         .storage(FileLog::open(directory)?)
         .transport(transport)
         .engine::<Raft>()
         .config(config);
-    let builder = if mode == "join" { builder.join() } else { builder };
+    let builder = if mode == "join" {
+        builder.join()
+    } else {
+        builder
+    };
     Ok(builder.start()?)
 }
 
@@ -140,14 +173,21 @@ impl MemberServer {
                 "padded".to_owned()
             }
             ["load", per_second, state] => {
-                self.load = Some(Load::begin(self.node.clone(), per_second.parse()?, state.parse()?)?);
+                self.load = Some(Load::begin(
+                    self.node.clone(),
+                    per_second.parse()?,
+                    state.parse()?,
+                )?);
                 "begun".to_owned()
             }
             ["lap"] => self.load.as_ref().map_or(0.0, Load::lap).to_string(),
             ["written"] => self.load.as_ref().map_or(0, Load::written).to_string(),
             ["end"] => {
-                let LoadSummary { p99, slowest, longest_stall } =
-                    self.load.take().ok_or("there is no load")?.end().await?;
+                let LoadSummary {
+                    p99,
+                    slowest,
+                    longest_stall,
+                } = self.load.take().ok_or("there is no load")?.end().await?;
                 format!("{p99} {slowest} {longest_stall}")
             }
             ["listen"] => {
@@ -157,7 +197,10 @@ impl MemberServer {
                     self.node.clone(),
                     access,
                 );
-                self.listener.insert(listener.await?).local_addr().to_string()
+                self.listener
+                    .insert(listener.await?)
+                    .local_addr()
+                    .to_string()
             }
             ["take-snapshot"] => {
                 // Without a new entry, the node would reuse its last snapshot.
@@ -208,7 +251,12 @@ impl MemberServer {
 
     /// Proposes an idempotent command, and retries until it succeeds or the node stops. A slow disk can make a proposal time out.
     async fn propose(&self, command: Command) {
-        while self.node.propose(command.clone()).await.is_err_and(|_| self.node.status().stopped.is_none()) {
+        while self
+            .node
+            .propose(command.clone())
+            .await
+            .is_err_and(|_| self.node.status().stopped.is_none())
+        {
             sleep(RETRY_INTERVAL).await;
         }
     }
@@ -216,7 +264,11 @@ impl MemberServer {
     /// Returns the number of keys, once the node has applied the entry at `index`.
     async fn keys(&self, index: Index) -> Result<usize, Failure> {
         loop {
-            match self.node.read_at(ReadLevel::AtLeast(index), |store| store.keys.len()).await {
+            match self
+                .node
+                .read_at(ReadLevel::AtLeast(index), |store| store.keys.len())
+                .await
+            {
                 Ok(keys) => return Ok(keys),
                 Err(error) if self.node.status().stopped.is_some() => return Err(error.into()),
                 Err(_) => sleep(RETRY_INTERVAL).await,

@@ -23,7 +23,10 @@ const KEYS_PER_COMMAND: u64 = 500;
 impl State {
     /// Returns a state whose snapshot has about `bytes` bytes.
     pub(crate) fn of_bytes(bytes: u64, value_bytes: u64) -> Self {
-        Self { keys: (bytes / (value_bytes + KEY_BYTES)).max(1), value_bytes }
+        Self {
+            keys: (bytes / (value_bytes + KEY_BYTES)).max(1),
+            value_bytes,
+        }
     }
 
     /// Returns the size of the state's snapshot, in bytes.
@@ -33,7 +36,10 @@ impl State {
 
     fn pair(&self, number: u64) -> (Bytes, Bytes) {
         let value = vec![number as u8; self.value_bytes as usize];
-        (format!("key:{:08}", number % self.keys).into(), value.into())
+        (
+            format!("key:{:08}", number % self.keys).into(),
+            value.into(),
+        )
     }
 
     /// Returns the commands that build the state.
@@ -48,8 +54,16 @@ impl State {
     /// Returns a command that overwrites the value of one key.
     pub(crate) fn overwrite(&self, number: u64) -> Command {
         let (key, value) = self.pair(number);
-        let (condition, lifetime, answer) = (Condition::Always, Lifetime::Unlimited, SetAnswer::Done);
-        Step::Set(Set { key, value, condition, lifetime, answer }).into()
+        let (condition, lifetime, answer) =
+            (Condition::Always, Lifetime::Unlimited, SetAnswer::Done);
+        Step::Set(Set {
+            key,
+            value,
+            condition,
+            lifetime,
+            answer,
+        })
+        .into()
     }
 }
 
@@ -63,7 +77,12 @@ impl FromStr for State {
     type Err = Failure;
 
     fn from_str(text: &str) -> Result<Self, Failure> {
-        let (keys, value_bytes) = text.split_once('x').ok_or("a state must have the form KEYSxBYTES")?;
-        Ok(Self { keys: keys.parse()?, value_bytes: value_bytes.parse()? })
+        let (keys, value_bytes) = text
+            .split_once('x')
+            .ok_or("a state must have the form KEYSxBYTES")?;
+        Ok(Self {
+            keys: keys.parse()?,
+            value_bytes: value_bytes.parse()?,
+        })
     }
 }

@@ -39,12 +39,17 @@ fn main() -> Result<(), Failure> {
     let _entered = runtime.enter();
     let mut baseline = Cluster::start(&directory.path().join("healthy"), false)?;
     let mut faulty = Cluster::start(&directory.path().join("troubled"), true)?;
-    println!("{CLIENTS} clients at the leader, 256 bytes, files synced; {seconds} s each, alternating");
+    println!(
+        "{CLIENTS} clients at the leader, 256 bytes, files synced; {seconds} s each, alternating"
+    );
     println!("{:>14} {:>14} {:>7}", "absent/s", "troubled/s", "ratio");
     let mut ratios = Vec::new();
     for _ in 0..rounds {
         let (baseline_rate, faulty_rate) = (baseline.load(seconds)?, faulty.load(seconds)?);
-        println!("{baseline_rate:>14.0} {faulty_rate:>14.0} {:>7.2}", faulty_rate / baseline_rate);
+        println!(
+            "{baseline_rate:>14.0} {faulty_rate:>14.0} {:>7.2}",
+            faulty_rate / baseline_rate
+        );
         ratios.push(faulty_rate / baseline_rate);
     }
     println!("median ratio {:.2}", median(&ratios));
@@ -61,7 +66,10 @@ fn main() -> Result<(), Failure> {
 async fn inject_faults(silent: Wire, flapping: Vec<Wire>) {
     silent.set(Fault::Silent);
     loop {
-        for (fault, duration) in [(Fault::None, FLAP_INTERVAL), (Fault::Reset, FLAP_INTERVAL / 10)] {
+        for (fault, duration) in [
+            (Fault::None, FLAP_INTERVAL),
+            (Fault::Reset, FLAP_INTERVAL / 10),
+        ] {
             flapping.iter().for_each(|wire| wire.set(fault));
             sleep(duration).await;
         }
@@ -81,8 +89,8 @@ struct Cluster {
 impl Cluster {
     /// Starts 7 members. Then injects the faults if `is_faulty` is true, and otherwise kills the last 3 members.
     fn start(directory: &Path, is_faulty: bool) -> Result<Self, Failure> {
-        let addresses =
-            free_ports::<{ UNREACHABLE as usize }>().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let addresses = free_ports::<{ UNREACHABLE as usize }>()
+            .map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let proxy = |to: u64| Wire::to(addresses[to as usize - 1]);
         let silent = proxy(UNREACHABLE);
         let flapping: Vec<_> = (1..=FLAPPING).map(proxy).collect();
@@ -97,7 +105,9 @@ impl Cluster {
             Member::start(id, &directory.join(id.to_string()), &peers)
         };
         // All members bootstrap the cluster. The faults begin afterwards.
-        let mut members = (1..=UNREACHABLE).map(start).collect::<Result<Vec<_>, _>>()?;
+        let mut members = (1..=UNREACHABLE)
+            .map(start)
+            .collect::<Result<Vec<_>, _>>()?;
         members[0].leader()?;
         members[0].load(1, 1)?;
         if is_faulty {
@@ -112,7 +122,12 @@ impl Cluster {
         std::thread::sleep(Duration::from_secs(5));
         let (leader, generation) = members[0].leader()?;
         let latest_generation = generation.clone();
-        Ok(Self { members, leader, generation, latest_generation })
+        Ok(Self {
+            members,
+            leader,
+            generation,
+            latest_generation,
+        })
     }
 
     /// Loads the current leader for `seconds`, and returns the writes per second.

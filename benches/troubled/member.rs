@@ -17,9 +17,20 @@ use benches::sink::Sink;
 pub(crate) struct Member(Process);
 
 impl Member {
-    pub(crate) fn start(id: u64, directory: &Path, peers: &[(u64, impl Display)]) -> Result<Self, Failure> {
-        let peers = peers.iter().map(|(peer, address)| format!("{peer}={address}"));
-        Process::start([id.to_string(), directory.display().to_string()].into_iter().chain(peers)).map(Self)
+    pub(crate) fn start(
+        id: u64,
+        directory: &Path,
+        peers: &[(u64, impl Display)],
+    ) -> Result<Self, Failure> {
+        let peers = peers
+            .iter()
+            .map(|(peer, address)| format!("{peer}={address}"));
+        Process::start(
+            [id.to_string(), directory.display().to_string()]
+                .into_iter()
+                .chain(peers),
+        )
+        .map(Self)
     }
 
     pub(crate) fn process(&self) -> u32 {
@@ -29,8 +40,9 @@ impl Member {
     /// Returns the id of the leader, and the member's generation.
     pub(crate) fn leader(&mut self) -> Result<(u64, String), Failure> {
         let response = self.0.ask("leader")?;
-        let (leader, generation) =
-            response.split_once(' ').ok_or("the response lacks the leader or the generation")?;
+        let (leader, generation) = response
+            .split_once(' ')
+            .ok_or("the response lacks the leader or the generation")?;
         Ok((leader.parse()?, generation.to_owned()))
     }
 
@@ -44,7 +56,9 @@ impl Member {
 #[tokio::main(flavor = "current_thread")]
 pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     let words: Vec<&str> = arguments.iter().map(String::as_str).collect();
-    let [id, directory, ref peers @ ..] = words[..] else { return Err("too few arguments".into()) };
+    let [id, directory, ref peers @ ..] = words[..] else {
+        return Err("too few arguments".into());
+    };
     let (id, peers): (u64, _) = (id.parse()?, process::peers(peers)?);
     let members: Vec<NodeId> = peers.iter().map(|(peer, _)| NodeId(*peer)).collect();
     let node: Node<Sink> = Node::builder("troubled", id, members, Sink::default())

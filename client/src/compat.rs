@@ -10,7 +10,9 @@ use consensus_api::{NodeId, Queryable, released_options};
 use node::Node;
 use tokio::net::ToSocketAddrs;
 
-use crate::{Client, ClientConfig, ClientListener, ClientListenerConfig, Endpoint, InProcess, Remote};
+use crate::{
+    Client, ClientConfig, ClientListener, ClientListenerConfig, Endpoint, InProcess, Remote,
+};
 
 #[doc(hidden)]
 #[deprecated(note = "use `ClientListener`")]
@@ -29,8 +31,18 @@ pub struct ClientOptions {
 
 impl Default for ClientOptions {
     fn default() -> Self {
-        let ClientConfig { deadline, attempt_max, pause, session_idle_max } = ClientConfig::default();
-        Self { deadline, attempt_max, pause, session_idle_max }
+        let ClientConfig {
+            deadline,
+            attempt_max,
+            pause,
+            session_idle_max,
+        } = ClientConfig::default();
+        Self {
+            deadline,
+            attempt_max,
+            pause,
+            session_idle_max,
+        }
     }
 }
 
@@ -38,10 +50,20 @@ impl From<ClientOptions> for ClientConfig {
     fn from(options: ClientOptions) -> Self {
         /// The shortest duration that `ClientConfig` allows.
         const SHORTEST: Duration = Duration::from_millis(1);
-        let ClientOptions { deadline, attempt_max, pause, session_idle_max } = options;
+        let ClientOptions {
+            deadline,
+            attempt_max,
+            pause,
+            session_idle_max,
+        } = options;
         // Released programs may set these 2 options to zero.
         let (pause, session_idle_max) = (pause.max(SHORTEST), session_idle_max.max(SHORTEST));
-        Self { deadline, attempt_max, pause, session_idle_max }
+        Self {
+            deadline,
+            attempt_max,
+            pause,
+            session_idle_max,
+        }
     }
 }
 
@@ -102,7 +124,9 @@ impl ClientListener {
         node: Node<S, D>,
         options: ClientPortOptions,
     ) -> io::Result<Self> {
-        ClientListenerConfig::from(options).open(address, node).await
+        ClientListenerConfig::from(options)
+            .open(address, node)
+            .await
     }
 }
 
@@ -112,14 +136,24 @@ mod tests {
 
     #[test]
     fn released_options_have_config_defaults() {
-        assert_eq!(ClientListenerConfig::from(ClientPortOptions::default()), ClientListenerConfig::default());
-        assert_eq!(ClientConfig::from(ClientOptions::default()), ClientConfig::default());
+        assert_eq!(
+            ClientListenerConfig::from(ClientPortOptions::default()),
+            ClientListenerConfig::default()
+        );
+        assert_eq!(
+            ClientConfig::from(ClientOptions::default()),
+            ClientConfig::default()
+        );
     }
 
     #[test]
     fn client_options_with_zero_durations_are_valid() {
         let zero = Duration::ZERO;
-        let options = ClientOptions { pause: zero, session_idle_max: zero, ..ClientOptions::default() };
+        let options = ClientOptions {
+            pause: zero,
+            session_idle_max: zero,
+            ..ClientOptions::default()
+        };
         ClientConfig::from(options).check().unwrap();
     }
 }

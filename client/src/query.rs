@@ -18,12 +18,19 @@ pub(crate) async fn run_query<S: Queryable, D, T: Send + 'static>(
     query: Bytes,
     keep: impl FnOnce(Bytes) -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {
-    let query = S::Query::decode(query)
-        .map_err(|error| Error::Refused { reason: format!("the query does not decode: {error}") })?;
+    let query = S::Query::decode(query).map_err(|error| Error::Refused {
+        reason: format!("the query does not decode: {error}"),
+    })?;
     // The node would catch a panic too, but would not log it.
-    let read = |machine: &S, query| catch_unwind(AssertUnwindSafe(|| keep(encode(&machine.query(query))?)));
-    node.query_with(level, query, read).await?.unwrap_or_else(|panic| {
-        log_panic(&format!("a client's query on node {}", node.id()), &*panic);
-        Err(Error::Refused { reason: READ_PANICKED.to_owned() })
-    })
+    let read = |machine: &S, query| {
+        catch_unwind(AssertUnwindSafe(|| keep(encode(&machine.query(query))?)))
+    };
+    node.query_with(level, query, read)
+        .await?
+        .unwrap_or_else(|panic| {
+            log_panic(&format!("a client's query on node {}", node.id()), &*panic);
+            Err(Error::Refused {
+                reason: READ_PANICKED.to_owned(),
+            })
+        })
 }

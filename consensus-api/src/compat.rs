@@ -1,15 +1,15 @@
 //! The former names of renamed items, kept so that programs written against earlier releases still compile.
 
 use crate::{
-    ApplyContext, CatchUp, Effects, ElectionTimers, Generation, Handover, Index, LogSummary, Membership,
-    MembershipChange, MembershipError, NodeId, Refusal, Time, TransferRequest,
+    ApplyContext, CatchUp, Effects, ElectionTimers, Generation, Handover, Index, LogSummary,
+    Membership, MembershipChange, MembershipError, NodeId, Refusal, Time, TransferRequest,
 };
 
 // A type alias would break `use Room::*` and `Laws(0)`, and a re-export cannot be deprecated.
 #[doc(hidden)]
 pub use crate::{
-    ConnectionState as Reach, DiskSpace as Room, Invariants as Laws, Prng as Dice, TransportEvent as Arrival,
-    UnhashedTime as Moment,
+    ConnectionState as Reach, DiskSpace as Room, Invariants as Laws, Prng as Dice,
+    TransportEvent as Arrival, UnhashedTime as Moment,
 };
 
 #[doc(hidden)]

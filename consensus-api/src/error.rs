@@ -63,14 +63,16 @@ pub enum StartError {
 impl Explain for StartError {
     fn explain(&self) -> Explanation {
         match self {
-            Self::ClusterName { name } => {
-                Explanation::new(format!("the cluster name {name:?} is not 1 to 64 bytes long"))
-                    .with_remedy("choose a name within that")
-            }
+            Self::ClusterName { name } => Explanation::new(format!(
+                "the cluster name {name:?} is not 1 to 64 bytes long"
+            ))
+            .with_remedy("choose a name within that"),
             Self::Members { node, problem } => {
                 Explanation::new(format!("node {node} cannot start: {problem}"))
             }
-            Self::Options { field, problem } => Explanation::new(format!("the option {field} {problem}")),
+            Self::Options { field, problem } => {
+                Explanation::new(format!("the option {field} {problem}"))
+            }
             Self::Storage(error) => error.explain(),
             Self::Transport(error) => Explanation::new(error),
             Self::Log { node, problem } => {
@@ -110,9 +112,10 @@ impl StartError {
     #[must_use]
     pub fn in_group(self, group: GroupId) -> Self {
         match self {
-            Self::Log { node, problem } if group != GroupId::ZERO => {
-                Self::Log { node, problem: format!("in group {group}, {problem}") }
-            }
+            Self::Log { node, problem } if group != GroupId::ZERO => Self::Log {
+                node,
+                problem: format!("in group {group}, {problem}"),
+            },
             other => other,
         }
     }
@@ -183,31 +186,41 @@ impl Explain for Error {
     fn explain(&self) -> Explanation {
         let no_effect = |cause: &str| Explanation::new(cause).with_no_effect();
         match self {
-            Self::NoLeader { waited, removed: None } => {
-                no_effect(&format!("no leader could be reached within {} ms", waited.as_millis()))
-                    .with_remedy("try again")
-            }
-            Self::NoLeader { removed: Some(at), .. } => {
-                no_effect(&format!("this node was removed from the cluster (as of entry {at})"))
-                    .with_remedy("ask a member")
-            }
-            Self::Busy { bytes_max } => {
-                no_effect(&format!("the node is busy: {bytes_max} bytes of requests are in flight"))
-                    .with_remedy("try again later")
-            }
-            Self::TooLarge { bytes, bytes_max } => {
-                no_effect(&format!("the request takes {bytes} bytes, over the limit of {bytes_max}"))
-            }
+            Self::NoLeader {
+                waited,
+                removed: None,
+            } => no_effect(&format!(
+                "no leader could be reached within {} ms",
+                waited.as_millis()
+            ))
+            .with_remedy("try again"),
+            Self::NoLeader {
+                removed: Some(at), ..
+            } => no_effect(&format!(
+                "this node was removed from the cluster (as of entry {at})"
+            ))
+            .with_remedy("ask a member"),
+            Self::Busy { bytes_max } => no_effect(&format!(
+                "the node is busy: {bytes_max} bytes of requests are in flight"
+            ))
+            .with_remedy("try again later"),
+            Self::TooLarge { bytes, bytes_max } => no_effect(&format!(
+                "the request takes {bytes} bytes, over the limit of {bytes_max}"
+            )),
             Self::Refused { reason } => no_effect(reason),
             Self::OutcomeUnknown { reason } if self.was_applied() => Explanation::new(reason),
-            Self::OutcomeUnknown { reason } => Explanation::new(format!("the outcome is unknown: {reason}"))
-                .with_outcome("it may have happened"),
+            Self::OutcomeUnknown { reason } => {
+                Explanation::new(format!("the outcome is unknown: {reason}"))
+                    .with_outcome("it may have happened")
+            }
             Self::SessionExpired { session } => {
                 Explanation::new(format!("session {session} is unknown or has expired"))
                     .with_outcome("this attempt did not happen")
                     .with_remedy("open a new session")
             }
-            Self::StorageFull => no_effect("the disk is full").with_remedy("make room and try again"),
+            Self::StorageFull => {
+                no_effect("the disk is full").with_remedy("make room and try again")
+            }
             Self::Stopped { cause } if self.is_unreachable() => no_effect(cause),
             // A program also prints this message when its node ends, and the cause may then be a
             // committed command. So the message does not say that something did not happen.
@@ -239,19 +252,30 @@ impl Error {
     /// Creates the error for a request that was not sent because no member was reachable at `address`. For authors of clients.
     #[must_use]
     pub fn unreachable(address: &str, problem: &str) -> Self {
-        Self::Stopped { cause: Unavailability::Unreachable { address, problem }.to_text().into() }
+        Self::Stopped {
+            cause: Unavailability::Unreachable { address, problem }
+                .to_text()
+                .into(),
+        }
     }
 
     /// Creates the error for a request that was not sent because the handshake with `address` failed, for example because of a wrong secret.
     /// The error counts as [unreachable](Self::is_unreachable). For authors of clients.
     #[must_use]
     pub fn handshake_failed(address: &str, problem: &str) -> Self {
-        Self::Stopped { cause: Unavailability::HandshakeFailed { address, problem }.to_text().into() }
+        Self::Stopped {
+            cause: Unavailability::HandshakeFailed { address, problem }
+                .to_text()
+                .into(),
+        }
     }
 
     /// Returns whether this error is [unreachable](Self::is_unreachable) although a process accepted the connection.
     pub fn is_handshake_failure(&self) -> bool {
-        matches!(self.unavailability(), Some(Unavailability::HandshakeFailed { .. }))
+        matches!(
+            self.unavailability(),
+            Some(Unavailability::HandshakeFailed { .. })
+        )
     }
 
     /// Returns whether this is a [`Stopped`](Self::Stopped) error because no member was reachable, and not because a node has stopped.
@@ -343,32 +367,51 @@ impl Explain for StorageError {
             Self::Io { what, path, source } => {
                 Explanation::new(format!("{what} {}: {source}", path.display()))
             }
-            Self::Corrupt { file, offset, problem } => {
+            Self::Corrupt {
+                file,
+                offset,
+                problem,
+            } => {
                 let Corruption { fault, remedy } = Corruption::from_text(problem);
-                let damage =
-                    Explanation::new(format!("{} is damaged at byte {offset}: {fault}", file.display()));
+                let damage = Explanation::new(format!(
+                    "{} is damaged at byte {offset}: {fault}",
+                    file.display()
+                ));
                 match remedy {
                     Some(remedy) => damage.with_remedy(remedy),
                     None => damage,
                 }
             }
-            Self::Foreign { path, field, found, expected, remedy } => {
-                Explanation::new(format!("{} belongs to {field} {found}, not {expected}", path.display()))
-                    .with_remedy(remedy)
-            }
-            Self::Version { path, found, oldest, supported } => {
-                Explanation::new(format!("{} has format version {found}", path.display()))
-                    .with_remedy(version_remedy(*found, *oldest, *supported))
-            }
+            Self::Foreign {
+                path,
+                field,
+                found,
+                expected,
+                remedy,
+            } => Explanation::new(format!(
+                "{} belongs to {field} {found}, not {expected}",
+                path.display()
+            ))
+            .with_remedy(remedy),
+            Self::Version {
+                path,
+                found,
+                oldest,
+                supported,
+            } => Explanation::new(format!("{} has format version {found}", path.display()))
+                .with_remedy(version_remedy(*found, *oldest, *supported)),
             Self::Locked { path } => {
                 Explanation::new(format!("{} is in use by another process", path.display()))
                     .with_remedy("stop that one, or choose another directory")
             }
-            Self::Full { path } => {
-                Explanation::new(format!("no space is left on the disk that holds {}", path.display()))
+            Self::Full { path } => Explanation::new(format!(
+                "no space is left on the disk that holds {}",
+                path.display()
+            )),
+            Self::Poisoned => {
+                Explanation::new("an earlier write failed, so this storage accepts no more")
+                    .with_remedy("restart the node")
             }
-            Self::Poisoned => Explanation::new("an earlier write failed, so this storage accepts no more")
-                .with_remedy("restart the node"),
             Self::Unsupported { what } => Explanation::new(what),
         }
     }
@@ -377,7 +420,9 @@ impl Explain for StorageError {
 /// Returns the remedy for a file with the unsupported format version `found`.
 fn version_remedy(found: u32, oldest: u32, supported: u32) -> String {
     if found < oldest {
-        return format!("this program reads version {oldest} and later, use the version that wrote the file");
+        return format!(
+            "this program reads version {oldest} and later, use the version that wrote the file"
+        );
     }
     format!("this program reads up to {supported}, use a newer one")
 }
@@ -388,7 +433,11 @@ impl StorageError {
         let path = path.into();
         move |source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full { path },
-            _ => Self::Io { what, path, source: Arc::new(source) },
+            _ => Self::Io {
+                what,
+                path,
+                source: Arc::new(source),
+            },
         }
     }
 }
@@ -400,15 +449,24 @@ mod tests {
     #[test]
     fn request_errors_have_released_messages() {
         let waited = Duration::from_millis(5);
-        let session = SessionId { index: Index(7), offset: 3 };
+        let session = SessionId {
+            index: Index(7),
+            offset: 3,
+        };
         let applied = "the command was applied, but its response is lost";
         for (error, message) in [
             (
-                Error::NoLeader { waited, removed: None },
+                Error::NoLeader {
+                    waited,
+                    removed: None,
+                },
                 "no leader could be reached within 5 ms; it did not happen, try again",
             ),
             (
-                Error::NoLeader { waited, removed: Some(Index(9)) },
+                Error::NoLeader {
+                    waited,
+                    removed: Some(Index(9)),
+                },
                 "this node was removed from the cluster (as of entry 9); it did not happen, ask a member",
             ),
             (
@@ -416,23 +474,45 @@ mod tests {
                 "the node is busy: 6 bytes of requests are in flight; it did not happen, try again later",
             ),
             (
-                Error::TooLarge { bytes: 2, bytes_max: 1 },
+                Error::TooLarge {
+                    bytes: 2,
+                    bytes_max: 1,
+                },
                 "the request takes 2 bytes, over the limit of 1; it did not happen",
             ),
-            (Error::Refused { reason: "why".to_owned() }, "why; it did not happen"),
-            (Error::OutcomeUnknown { reason: "why" }, "the outcome is unknown: why; it may have happened"),
+            (
+                Error::Refused {
+                    reason: "why".to_owned(),
+                },
+                "why; it did not happen",
+            ),
+            (
+                Error::OutcomeUnknown { reason: "why" },
+                "the outcome is unknown: why; it may have happened",
+            ),
             (Error::OutcomeUnknown { reason: applied }, applied),
             (
                 Error::SessionExpired { session },
                 "session 7.3 is unknown or has expired; this attempt did not happen, open a new session",
             ),
-            (Error::StorageFull, "the disk is full; it did not happen, make room and try again"),
             (
-                Error::Stopped { cause: "why".into() },
+                Error::StorageFull,
+                "the disk is full; it did not happen, make room and try again",
+            ),
+            (
+                Error::Stopped {
+                    cause: "why".into(),
+                },
                 "the node has stopped: why; the requests that it refuses have no effect",
             ),
-            (Error::unreachable("a:1", "why"), "no member answers at a:1: why; it did not happen"),
-            (Error::handshake_failed("a:1", "why"), "the handshake with a:1 failed: why; it did not happen"),
+            (
+                Error::unreachable("a:1", "why"),
+                "no member answers at a:1: why; it did not happen",
+            ),
+            (
+                Error::handshake_failed("a:1", "why"),
+                "the handshake with a:1 failed: why; it did not happen",
+            ),
         ] {
             assert_eq!(error.to_string(), message);
         }

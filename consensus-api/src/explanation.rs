@@ -29,7 +29,11 @@ pub trait Explain {
 impl Explanation {
     /// Creates an explanation with neither outcome nor remedy.
     pub fn new(cause: impl fmt::Display) -> Self {
-        Self { cause: cause.to_string(), outcome: None, remedy: None }
+        Self {
+            cause: cause.to_string(),
+            outcome: None,
+            remedy: None,
+        }
     }
 
     /// Explains an error whose type is erased. Only the errors of nodes and storages, and an
@@ -51,7 +55,10 @@ impl Explanation {
     /// Sets what became of the request.
     #[must_use]
     pub fn with_outcome(self, outcome: &'static str) -> Self {
-        Self { outcome: Some(outcome), ..self }
+        Self {
+            outcome: Some(outcome),
+            ..self
+        }
     }
 
     /// Sets the outcome of a request that had no effect.
@@ -64,13 +71,19 @@ impl Explanation {
     /// if the request was one step of a larger change.
     #[must_use]
     pub fn without_outcome(self) -> Self {
-        Self { outcome: None, ..self }
+        Self {
+            outcome: None,
+            ..self
+        }
     }
 
     /// Sets what the reader should do.
     #[must_use]
     pub fn with_remedy(self, remedy: impl fmt::Display) -> Self {
-        Self { remedy: Some(remedy.to_string()), ..self }
+        Self {
+            remedy: Some(remedy.to_string()),
+            ..self
+        }
     }
 
     /// Appends the sentence `advice` to the remedy, or makes it the remedy if there is none.
@@ -86,7 +99,10 @@ impl Explanation {
     /// Puts `context`, such as the name of a file or a node, in front of the cause.
     #[must_use]
     pub fn with_context(self, context: impl fmt::Display) -> Self {
-        Self { cause: format!("{context}: {}", self.cause), ..self }
+        Self {
+            cause: format!("{context}: {}", self.cause),
+            ..self
+        }
     }
 }
 
@@ -98,7 +114,11 @@ impl<E: Explain> From<E> for Explanation {
 
 impl From<String> for Explanation {
     fn from(cause: String) -> Self {
-        Self { cause, outcome: None, remedy: None }
+        Self {
+            cause,
+            outcome: None,
+            remedy: None,
+        }
     }
 }
 
@@ -111,7 +131,11 @@ impl From<Explanation> for String {
 
 impl fmt::Display for Explanation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cause, outcome, remedy } = self;
+        let Self {
+            cause,
+            outcome,
+            remedy,
+        } = self;
         match (outcome, remedy) {
             (None, None) => f.write_str(cause),
             (Some(outcome), None) => write!(f, "{cause}; {outcome}"),
@@ -138,14 +162,19 @@ mod tests {
 
     #[test]
     fn error_without_outcome_keeps_cause_and_remedy() {
-        let error = Error::NoLeader { waited: Duration::from_millis(5), removed: None };
+        let error = Error::NoLeader {
+            waited: Duration::from_millis(5),
+            removed: None,
+        };
         let shown = error.explain().without_outcome().to_string();
         assert_eq!(shown, "no leader could be reached within 5 ms; try again");
     }
 
     #[test]
     fn boxed_error_keeps_its_remedy() {
-        let locked = StorageError::Locked { path: "data".into() };
+        let locked = StorageError::Locked {
+            path: "data".into(),
+        };
         let errors: [Box<dyn std::error::Error>; 4] = [
             Box::new(locked.explain()),
             Box::new(StartError::from(locked.clone())),
@@ -167,8 +196,12 @@ mod tests {
 
     #[test]
     fn context_and_further_remedy_extend_their_parts() {
-        let explanation =
-            Explanation::new("cause").with_further_remedy("first").with_further_remedy("Second");
-        assert_eq!(explanation.with_context("node 1").to_string(), "node 1: cause; first. Second");
+        let explanation = Explanation::new("cause")
+            .with_further_remedy("first")
+            .with_further_remedy("Second");
+        assert_eq!(
+            explanation.with_context("node 1").to_string(),
+            "node 1: cause; first. Second"
+        );
     }
 }

@@ -120,7 +120,11 @@ impl Serialize for ProblemKind {
 impl<'de> Deserialize<'de> for ProblemKind {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let name = String::deserialize(deserializer)?;
-        Ok(Self::ALL.iter().copied().find(|kind| kind.name() == name).unwrap_or(Self::Other))
+        Ok(Self::ALL
+            .iter()
+            .copied()
+            .find(|kind| kind.name() == name)
+            .unwrap_or(Self::Other))
     }
 }
 
@@ -144,18 +148,30 @@ impl Condition {
     /// Creates a condition with the severity [`Severity::Warning`].
     pub fn warning(kind: ProblemKind, cause: impl Into<String>, remedy: impl Into<String>) -> Self {
         let (cause, remedy) = (cause.into(), remedy.into());
-        Self { kind, severity: Severity::Warning, subject: String::new(), cause, remedy }
+        Self {
+            kind,
+            severity: Severity::Warning,
+            subject: String::new(),
+            cause,
+            remedy,
+        }
     }
 
     /// Creates a condition with the severity [`Severity::Error`].
     pub fn error(kind: ProblemKind, cause: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { severity: Severity::Error, ..Self::warning(kind, cause, remedy) }
+        Self {
+            severity: Severity::Error,
+            ..Self::warning(kind, cause, remedy)
+        }
     }
 
     /// Sets the [subject](Self#structfield.subject).
     #[must_use]
     pub fn subject(self, subject: impl Into<String>) -> Self {
-        Self { subject: subject.into(), ..self }
+        Self {
+            subject: subject.into(),
+            ..self
+        }
     }
 }
 

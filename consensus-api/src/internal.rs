@@ -2,14 +2,15 @@
 
 pub use crate::dedup::recent_requests::{RecentRequests, RequestState};
 pub use crate::dedup::table::DedupTable;
+pub use crate::engine::field_encoding::{
+    Encoding, Flag, List, Map, Optional, Padded, Plain, Rest, Text, Unused, WithLength, ZeroIsNone,
+    Zeros,
+};
+pub use crate::engine::wire::Variants;
+pub use crate::poison::{ignore_poison, lock};
 pub use crate::retry::backoff::{Backoff, BackoffUnit};
 pub use crate::retry::failures::{FailureKind, Failures, RetryError, RetrySafety};
 pub use crate::retry::policy::Retry;
-pub use crate::poison::{ignore_poison, lock};
-pub use crate::engine::field_encoding::{
-    Encoding, Flag, List, Map, Optional, Padded, Plain, Rest, Text, Unused, WithLength, ZeroIsNone, Zeros,
-};
-pub use crate::engine::wire::Variants;
 
 pub use crate::explanation::{Explain, Explanation};
 pub use crate::legacy::{Corruption, CorruptionRemedy, LostResponse};

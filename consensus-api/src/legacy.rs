@@ -39,7 +39,9 @@ impl<'a> Unavailability<'a> {
     pub(crate) fn to_text(self) -> String {
         match self {
             Self::Stopped { cause } => cause.to_owned(),
-            Self::Unreachable { address, problem } => format!("{}{address}: {problem}", Self::UNREACHABLE),
+            Self::Unreachable { address, problem } => {
+                format!("{}{address}: {problem}", Self::UNREACHABLE)
+            }
             Self::HandshakeFailed { address, problem } => {
                 format!("{}{address} failed: {problem}", Self::HANDSHAKE)
             }
@@ -65,7 +67,9 @@ impl LostResponse {
         if !reason.starts_with("the command was applied, but ") {
             return None;
         }
-        let known = [Self::Unavailable, Self::Undecodable].into_iter().find(|lost| lost.to_text() == reason);
+        let known = [Self::Unavailable, Self::Undecodable]
+            .into_iter()
+            .find(|lost| lost.to_text() == reason);
         Some(known.unwrap_or(Self::Other(reason)))
     }
 
@@ -110,13 +114,21 @@ pub enum CorruptionRemedy {
 impl<'a> Corruption<'a> {
     /// Decodes the `problem` of the error.
     pub fn from_text(problem: &'a str) -> Self {
-        let quarantine = CorruptionRemedy::Quarantine { store: named_store(problem) };
+        let quarantine = CorruptionRemedy::Quarantine {
+            store: named_store(problem),
+        };
         for remedy in [quarantine, CorruptionRemedy::ReplaceSnapshot] {
             if let Some(fault) = problem.strip_suffix(&format!("; {remedy}")) {
-                return Self { fault, remedy: Some(remedy) };
+                return Self {
+                    fault,
+                    remedy: Some(remedy),
+                };
             }
         }
-        Self { fault: problem, remedy: None }
+        Self {
+            fault: problem,
+            remedy: None,
+        }
     }
 
     /// Returns the `problem` of the error.
@@ -174,7 +186,12 @@ mod tests {
         let address = "[::1]:6400";
         let problem = "it failed: twice";
         for (cause, text) in [
-            (Unavailability::Stopped { cause: "it was shut down" }, "it was shut down"),
+            (
+                Unavailability::Stopped {
+                    cause: "it was shut down",
+                },
+                "it was shut down",
+            ),
             (
                 Unavailability::Unreachable { address, problem },
                 "no member answers at [::1]:6400: it failed: twice",
@@ -222,11 +239,22 @@ mod tests {
                         another member when it starts";
         for (remedy, text) in [
             (None, "a; b"),
-            (Some(CorruptionRemedy::Quarantine { store: None }), quarantine),
-            (Some(CorruptionRemedy::Quarantine { store: Some(StoreId(0xab)) }), with_store.as_str()),
+            (
+                Some(CorruptionRemedy::Quarantine { store: None }),
+                quarantine,
+            ),
+            (
+                Some(CorruptionRemedy::Quarantine {
+                    store: Some(StoreId(0xab)),
+                }),
+                with_store.as_str(),
+            ),
             (Some(CorruptionRemedy::ReplaceSnapshot), snapshot),
         ] {
-            let corruption = Corruption { fault: "a; b", remedy };
+            let corruption = Corruption {
+                fault: "a; b",
+                remedy,
+            };
             assert_eq!(corruption.to_text(), text);
             assert_eq!(Corruption::from_text(text), corruption);
         }

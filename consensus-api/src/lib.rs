@@ -83,7 +83,11 @@
 //! * `protobuf` adds `Protobuf<T>`, which encodes `prost` messages.
 
 // This crate is pure: `clippy.toml` lists what it must not use.
-#![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]
+#![deny(
+    clippy::disallowed_macros,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
 
 mod compat;
 mod dedup;
@@ -113,8 +117,8 @@ mod transport;
 #[doc(hidden)]
 #[allow(deprecated, reason = "former names")]
 pub use compat::{
-    Applied, Arrival, Delivery, Dice, Form, Laws, Moment, Newcomers, Outline, Reach, Room, Standing,
-    Succession,
+    Applied, Arrival, Delivery, Dice, Form, Laws, Moment, Newcomers, Outline, Reach, Room,
+    Standing, Succession,
 };
 #[cfg(feature = "json")]
 pub use encoding::json::Json;
@@ -131,8 +135,8 @@ pub use engine::event::{After, Effects, EntryRange, Event, Outcome, Outgoing, Re
 pub use engine::invariants::Invariants;
 pub use engine::wire::Wire;
 pub use engine::{
-    Capabilities, Engine, EngineStatus, FlowLimits, Message, MessageError, PeerProgress, Refusal, Role,
-    Setup, Timing,
+    Capabilities, Engine, EngineStatus, FlowLimits, Message, MessageError, PeerProgress, Refusal,
+    Role, Setup, Timing,
 };
 pub use engine_support::catch_up::CatchUp;
 pub use engine_support::election_timers::ElectionTimers;
@@ -171,10 +175,11 @@ pub use storage::log_storage::{DiskSpace, LogReader, LogStorage, Recovered};
 pub use storage::repair::Repair;
 pub use storage::simple_log::{Simple, SimpleLog, SimpleReader};
 pub use storage::snapshot_storage::{
-    IncomingSnapshot, NoSnapshots, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
+    IncomingSnapshot, NoSnapshots, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage,
+    SnapshotWriter,
 };
 pub use transport::address::{Address, AddressError};
 pub use transport::{
-    ConnectionState, Frame, Lane, PROTOCOL_VERSION, PeerConnection, PeerRefusal, PeerRefusalKind, SendError,
-    Transport, TransportError, TransportEvent,
+    ConnectionState, Frame, Lane, PROTOCOL_VERSION, PeerConnection, PeerRefusal, PeerRefusalKind,
+    SendError, Transport, TransportError, TransportEvent,
 };

@@ -16,7 +16,9 @@ pub const fn mutated(_: &str) -> bool {
 /// Returns whether the bug `name` is enabled.
 #[cfg(feature = "mutations")]
 pub fn mutated(name: &str) -> bool {
-    switches::of_thread().or_else(switches::of_process).is_some_and(|on| on == name)
+    switches::of_thread()
+        .or_else(switches::of_process)
+        .is_some_and(|on| on == name)
 }
 
 /// Defines the module `mutation` of an extension. Its switch `ON` exists only in the extension's unit tests, so that no other crate needs
@@ -61,9 +63,13 @@ mod switches {
         ON.get()
     }
 
-    #[allow(clippy::disallowed_methods, reason = "only builds with seeded bugs read the environment")]
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "only builds with seeded bugs read the environment"
+    )]
     pub(super) fn of_process() -> Option<&'static str> {
         static NAME: OnceLock<Option<String>> = OnceLock::new();
-        NAME.get_or_init(|| std::env::var("QUORATE_MUTATION").ok()).as_deref()
+        NAME.get_or_init(|| std::env::var("QUORATE_MUTATION").ok())
+            .as_deref()
     }
 }

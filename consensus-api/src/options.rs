@@ -25,13 +25,19 @@ pub struct OptionError {
 impl OptionError {
     /// Creates an error. `problem` continues the sentence "the option `option` ..." with the actual value and the allowed values.
     pub fn new(option: &'static str, problem: impl Into<String>) -> Self {
-        Self { option, problem: problem.into() }
+        Self {
+            option,
+            problem: problem.into(),
+        }
     }
 }
 
 impl From<OptionError> for StartError {
     fn from(OptionError { option, problem }: OptionError) -> Self {
-        Self::Options { field: option, problem: intern(problem) }
+        Self::Options {
+            field: option,
+            problem: intern(problem),
+        }
     }
 }
 
@@ -43,7 +49,9 @@ impl From<OptionError> for TransportError {
 
 impl From<OptionError> for Error {
     fn from(error: OptionError) -> Self {
-        Self::Refused { reason: error.to_string() }
+        Self::Refused {
+            reason: error.to_string(),
+        }
     }
 }
 
@@ -102,8 +110,9 @@ const SECOND: u128 = Duration::from_secs(1).as_nanos();
 
 impl Amount for Duration {
     fn of(amount: u128) -> Self {
-        u64::try_from(amount / SECOND)
-            .map_or(Self::MAX, |seconds| Self::new(seconds, (amount % SECOND) as u32))
+        u64::try_from(amount / SECOND).map_or(Self::MAX, |seconds| {
+            Self::new(seconds, (amount % SECOND) as u32)
+        })
     }
 
     fn amount(&self) -> Option<u128> {
@@ -140,7 +149,10 @@ pub fn check_amount<T: Amount>(
     if value.amount().is_none_or(|amount| range.contains(&amount)) {
         return Ok(());
     }
-    Err(OptionError::new(option, format!("is {}; it may be {words}", value.shown())))
+    Err(OptionError::new(
+        option,
+        format!("is {}; it may be {words}", value.shown()),
+    ))
 }
 
 /// Declares a configuration struct. Each option has a description, a default and a valid range. From these, the macro generates the field,

@@ -35,7 +35,9 @@ pub fn majority_reached<V: Ord + Copy>(
     if let &[a, b, c] = members {
         let (a, b, c) = (reached(a), reached(b), reached(c));
         let (high, low) = (a.max(b), a.min(b));
-        return [high.max(c), high.min(c).max(low), low.min(c)].get(quorum_size(3) - 1).copied();
+        return [high.max(c), high.min(c).max(low), low.min(c)]
+            .get(quorum_size(3) - 1)
+            .copied();
     }
     scratch.clear();
     scratch.extend(members.iter().map(|member| reached(*member)));
@@ -61,8 +63,9 @@ mod tests {
     fn majorities_always_intersect() {
         for size in 1..=9_u32 {
             let members = nodes(u64::from(size));
-            let holds =
-                |set: u32| majority_holds(&members, |NodeId(id)| set & (1 << (id - 1)) != 0).then_some(set);
+            let holds = |set: u32| {
+                majority_holds(&members, |NodeId(id)| set & (1 << (id - 1)) != 0).then_some(set)
+            };
             let quorums: Vec<u32> = (0..1 << size).filter_map(holds).collect();
             for a in &quorums {
                 assert!(quorums.iter().all(|b| a & b != 0));
@@ -74,7 +77,10 @@ mod tests {
     fn majority_of_4_needs_3() {
         let members = nodes(4);
         let reached = |id: NodeId| [9, 9, 4, 1][id.0 as usize - 1];
-        assert_eq!(majority_reached(&members, &mut Vec::new(), reached), Some(4));
+        assert_eq!(
+            majority_reached(&members, &mut Vec::new(), reached),
+            Some(4)
+        );
         assert!(!majority_holds(&members, |id| id.0 <= 2));
         assert!(majority_holds(&members, |id| id.0 <= 3));
     }
@@ -90,11 +96,15 @@ mod tests {
         for members in 0..=9 {
             for first in 0..=9 {
                 for second in 0..=9 {
-                    let sets = |size| (0_u32..1 << members).filter(move |set| set.count_ones() == size);
+                    let sets =
+                        |size| (0_u32..1 << members).filter(move |set| set.count_ones() == size);
                     let always_intersect = first as usize <= members
                         && second as usize <= members
                         && sets(first).all(|a| sets(second).all(|b| a & b != 0));
-                    assert_eq!(intersect(members, first as usize, second as usize), always_intersect);
+                    assert_eq!(
+                        intersect(members, first as usize, second as usize),
+                        always_intersect
+                    );
                 }
             }
         }

@@ -31,7 +31,11 @@ pub struct AcceptLoop<T> {
 impl<T: Send + 'static> AcceptLoop<T> {
     /// Creates the loop of `port`, which is a noun phrase such as "the client port".
     pub fn new(port: &'static str, incoming: Incoming, limit: ConnectionLimit) -> Self {
-        Self { listener: PortListener::new(port, incoming), connections: ConnectionTasks::new(port), limit }
+        Self {
+            listener: PortListener::new(port, incoming),
+            connections: ConnectionTasks::new(port),
+            limit,
+        }
     }
 
     /// Accepts connections, and spawns the future that `serve` returns for each. Never returns.
@@ -148,7 +152,11 @@ mod tests {
         let (mut port, mut clients) = port_with(5, ConnectionLimit::Pending(2));
         timeout(IDLE, port.run(echo)).await.unwrap_err();
         for (position, client) in clients.iter_mut().enumerate() {
-            assert_eq!(is_served(client).await, position >= 3, "connection {position}");
+            assert_eq!(
+                is_served(client).await,
+                position >= 3,
+                "connection {position}"
+            );
         }
         assert_eq!(log.count("too many connections"), 1);
     }

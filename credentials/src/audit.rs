@@ -37,9 +37,14 @@ impl CertificateAudit {
     /// Adds a certificate and its intermediates, which were read from `source`. Each must be valid now.
     pub fn add_certificate(&mut self, certificate: &Certificate, source: &Source) {
         for (position, der) in certificate.chain().iter().enumerate() {
-            let what =
-                if position == 0 { "the certificate".to_owned() } else { named("the intermediate", der) };
-            let Some(validity) = validity(der, &what, source) else { continue };
+            let what = if position == 0 {
+                "the certificate".to_owned()
+            } else {
+                named("the intermediate", der)
+            };
+            let Some(validity) = validity(der, &what, source) else {
+                continue;
+            };
             self.fault = self.fault.take().or_else(|| period_fault(&validity));
             self.own.push(validity);
         }
@@ -48,7 +53,9 @@ impl CertificateAudit {
     /// Adds the certificates of authorities in `content`, which was read from `source`. At least 1 must be valid now.
     pub fn add_authorities(&mut self, content: &[u8], source: &Source) {
         let certificates = pem::certificates(content, "").unwrap_or_default();
-        let added = certificates.iter().filter_map(|der| validity(der, &named("the authority", der), source));
+        let added = certificates
+            .iter()
+            .filter_map(|der| validity(der, &named("the authority", der), source));
         let added: Vec<_> = added.collect();
         let faults: Option<Vec<_>> = added.iter().map(period_fault).collect();
         self.fault = self.fault.take().or_else(|| faults?.pop());
@@ -63,7 +70,9 @@ impl CertificateAudit {
         content: &[u8],
         source: &Source,
     ) {
-        let Err(error) = verify(certificate, usage, content) else { return };
+        let Err(error) = verify(certificate, usage, content) else {
+            return;
+        };
         let location = location(source);
         self.fault.get_or_insert(match error {
             Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => format!(
@@ -78,7 +87,9 @@ impl CertificateAudit {
     /// # Errors
     /// If a certificate has expired, is not valid yet, or is not signed by a required authority.
     pub fn check(&self) -> Result<(), TransportError> {
-        self.fault.clone().map_or(Ok(()), |fault| Err(TransportError(fault)))
+        self.fault
+            .clone()
+            .map_or(Ok(()), |fault| Err(TransportError(fault)))
     }
 
     /// Logs the error of [`check`](Self::check), if any.
@@ -99,9 +110,13 @@ impl CertificateAudit {
             }
             // rustls ignores the validity period of a trust anchor, so an expired authority does not make this member unfit.
             let name = &authority.name;
-            let remedy = "replace the authority, or remove it if it is unused, and reload the certificates";
-            let condition =
-                Condition::warning(ProblemKind::CertificateExpiry, format!("{name} has expired"), remedy);
+            let remedy =
+                "replace the authority, or remove it if it is unused, and reload the certificates";
+            let condition = Condition::warning(
+                ProblemKind::CertificateExpiry,
+                format!("{name} has expired"),
+                remedy,
+            );
             let condition = condition.subject(name);
             // Several ports may use the same file.
             if !findings.conditions.contains(&condition) {
@@ -111,23 +126,42 @@ impl CertificateAudit {
     }
 }
 
-fn verify(certificate: &Certificate, usage: CertificateUsage, authorities: &[u8]) -> Result<(), Error> {
+fn verify(
+    certificate: &Certificate,
+    usage: CertificateUsage,
+    authorities: &[u8],
+) -> Result<(), Error> {
     let general = |error: TransportError| Error::General(error.0);
-    let roots = tls::authorities(authorities, "give the authority that signs it").map_err(general)?;
-    let (leaf, intermediates) = certificate.chain().split_first().ok_or(Error::NoCertificatesPresented)?;
+    let roots =
+        tls::authorities(authorities, "give the authority that signs it").map_err(general)?;
+    let (leaf, intermediates) = certificate
+        .chain()
+        .split_first()
+        .ok_or(Error::NoCertificatesPresented)?;
     let (parsed, now) = (ParsedCertificate::try_from(leaf)?, UnixTime::now());
     let algorithms = tls::provider().signature_verification_algorithms.all;
     verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, algorithms)?;
     if usage == CertificateUsage::ServerAndClient {
-        tls::callers(roots, false).map_err(general)?.verify_client_cert(leaf, intermediates, now)?;
+        tls::callers(roots, false)
+            .map_err(general)?
+            .verify_client_cert(leaf, intermediates, now)?;
     }
     Ok(())
 }
 
-fn period_fault(CertificateValidity { name, not_before, not_after }: &CertificateValidity) -> Option<String> {
+fn period_fault(
+    CertificateValidity {
+        name,
+        not_before,
+        not_after,
+    }: &CertificateValidity,
+) -> Option<String> {
     let now = now();
     if now > *not_after {
-        Some(format!("{name} expired at {}; renew it, or correct the clock", x509::utc(*not_after)))
+        Some(format!(
+            "{name} expired at {}; renew it, or correct the clock",
+            x509::utc(*not_after)
+        ))
     } else if now < *not_before {
         Some(format!(
             "{name} is not valid before {}; reload it then, or correct the clock",
@@ -140,12 +174,19 @@ fn period_fault(CertificateValidity { name, not_before, not_after }: &Certificat
 
 fn validity(der: &CertificateDer<'_>, what: &str, source: &Source) -> Option<CertificateValidity> {
     let (not_before, not_after) = x509::validity(der)?;
-    Some(CertificateValidity { name: format!("{what} {}", location(source)), not_before, not_after })
+    Some(CertificateValidity {
+        name: format!("{what} {}", location(source)),
+        not_before,
+        not_after,
+    })
 }
 
 /// Appends the certificate's common name to `role`, because a file may hold several certificates.
 fn named(role: &str, der: &CertificateDer<'_>) -> String {
-    x509::common_name(der).map_or_else(|| role.to_owned(), |name| format!("{role} \"{}\"", printable(&name)))
+    x509::common_name(der).map_or_else(
+        || role.to_owned(),
+        |name| format!("{role} \"{}\"", printable(&name)),
+    )
 }
 
 fn location(source: &Source) -> String {
@@ -156,7 +197,12 @@ fn location(source: &Source) -> String {
 }
 
 fn now() -> LogTime {
-    LogTime(Duration::from_secs(UnixTime::now().as_secs()).as_millis().try_into().unwrap_or(u64::MAX))
+    LogTime(
+        Duration::from_secs(UnixTime::now().as_secs())
+            .as_millis()
+            .try_into()
+            .unwrap_or(u64::MAX),
+    )
 }
 
 #[cfg(test)]
@@ -166,13 +212,22 @@ mod tests {
     use super::*;
     use crate::authority::Authority;
 
-    fn audit(issuer: &Authority, trusted: &[u8], adjust: fn(&mut CertificateParams)) -> CertificateAudit {
+    fn audit(
+        issuer: &Authority,
+        trusted: &[u8],
+        adjust: fn(&mut CertificateParams),
+    ) -> CertificateAudit {
         let [certificate, key] = issuer.issue_with(&["a"], adjust);
         let certificate = Certificate::parse(&certificate, &key, "its").unwrap();
         let (mut audit, source) = (CertificateAudit::default(), Source::File("a.pem".into()));
         audit.add_certificate(&certificate, &source);
         audit.add_authorities(trusted, &source);
-        audit.require_issuer(&certificate, CertificateUsage::ServerAndClient, trusted, &source);
+        audit.require_issuer(
+            &certificate,
+            CertificateUsage::ServerAndClient,
+            trusted,
+            &source,
+        );
         audit
     }
 
@@ -191,21 +246,30 @@ mod tests {
                 .contains("not valid before 3000-01-01")
         );
         assert!(fault(&foreign, |_| ()).starts_with("no authority in a.pem has signed"));
-        let server_only =
-            fault(&ours, |it| it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]);
-        assert!(server_only.contains("do not accept the certificate"), "{server_only}");
+        let server_only = fault(&ours, |it| {
+            it.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth]
+        });
+        assert!(
+            server_only.contains("do not accept the certificate"),
+            "{server_only}"
+        );
     }
 
     #[test]
     fn expired_authority_beside_valid_authority_is_only_warning() {
-        let (valid, expired) =
-            (Authority::default(), Authority::with("old", |it| it.not_after = date_time_ymd(2020, 1, 1)));
+        let (valid, expired) = (
+            Authority::default(),
+            Authority::with("old", |it| it.not_after = date_time_ymd(2020, 1, 1)),
+        );
         let both = audit(&valid, &[valid.pem(), expired.pem()].concat(), |_| ());
         both.check().unwrap();
         let mut findings = Findings::default();
         both.report(&mut findings);
         assert_eq!(findings.certificates.len(), 2);
-        assert_eq!(findings.conditions[0].cause, "the authority \"old\" in a.pem has expired");
+        assert_eq!(
+            findings.conditions[0].cause,
+            "the authority \"old\" in a.pem has expired"
+        );
         assert!(
             audit(&expired, &expired.pem(), |_| ())
                 .check()

@@ -39,19 +39,29 @@ impl ByteStream {
             Ok(stream) => {
                 // This fails only on a broken connection, which the first read reports.
                 let _ = stream.set_nodelay(true);
-                Self { remote_addr: stream.peer_addr().ok(), io: Io::Tcp(stream) }
+                Self {
+                    remote_addr: stream.peer_addr().ok(),
+                    io: Io::Tcp(stream),
+                }
             }
             Err(Ok(wrapped)) => wrapped,
-            Err(Err(stream)) => {
-                Self { io: Io::Other { stream: Box::pin(stream), peeked: None }, remote_addr: None }
-            }
+            Err(Err(stream)) => Self {
+                io: Io::Other {
+                    stream: Box::pin(stream),
+                    peeked: None,
+                },
+                remote_addr: None,
+            },
         }
     }
 
     /// Sets the address of the other side, which appears in log lines and refusals. It has no effect on authentication.
     #[must_use]
     pub fn with_remote_addr(self, address: SocketAddr) -> Self {
-        Self { remote_addr: Some(address), ..self }
+        Self {
+            remote_addr: Some(address),
+            ..self
+        }
     }
 
     /// Returns the address of the other side, if known.
@@ -93,13 +103,17 @@ impl ByteStream {
 /// Returns `value` as a `T` if it has that type, and as the error otherwise.
 fn downcast<T: 'static, V: 'static>(value: V) -> Result<T, V> {
     let mut value = Some(value);
-    let cast = (&mut value as &mut dyn Any).downcast_mut::<Option<T>>().and_then(Option::take);
+    let cast = (&mut value as &mut dyn Any)
+        .downcast_mut::<Option<T>>()
+        .and_then(Option::take);
     cast.ok_or_else(|| value.expect("only a successful cast takes the value"))
 }
 
 impl fmt::Debug for ByteStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ByteStream").field("remote_addr", &self.remote_addr).finish_non_exhaustive()
+        f.debug_struct("ByteStream")
+            .field("remote_addr", &self.remote_addr)
+            .finish_non_exhaustive()
     }
 }
 
@@ -108,7 +122,9 @@ macro_rules! on_either {
     ($io:expr, $stream:ident => $call:expr) => {
         match $io {
             Io::Tcp($stream) => $call,
-            Io::Other { stream: $stream, .. } => $call,
+            Io::Other {
+                stream: $stream, ..
+            } => $call,
         }
     };
 }
@@ -132,7 +148,11 @@ impl AsyncRead for ByteStream {
 
 impl AsyncWrite for ByteStream {
     #[inline]
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         on_either!(&mut self.io, stream => Pin::new(stream).poll_write(cx, bytes))
     }
 
@@ -172,7 +192,10 @@ mod tests {
         let mut far = ByteStream::new(far);
         near.write_all(b"ab").await.unwrap();
         drop(near);
-        assert_eq!([far.peek().await.unwrap(), far.peek().await.unwrap()], [Some(b'a'); 2]);
+        assert_eq!(
+            [far.peek().await.unwrap(), far.peek().await.unwrap()],
+            [Some(b'a'); 2]
+        );
         assert_eq!(far.read(&mut []).await.unwrap(), 0);
         let mut all = Vec::new();
         far.read_to_end(&mut all).await.unwrap();

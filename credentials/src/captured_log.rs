@@ -19,12 +19,21 @@ impl CapturedLog {
     pub(crate) fn start() -> Self {
         let second = Dispatch::new(NoSubscriber::new());
         let file = NamedTempFile::new().unwrap();
-        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
-        Self { file, _subscriber: set_default(subscriber), _second: second }
+        let subscriber = tracing_subscriber::fmt()
+            .with_writer(file.reopen().unwrap())
+            .finish();
+        Self {
+            file,
+            _subscriber: set_default(subscriber),
+            _second: second,
+        }
     }
 
     /// Returns how often `text` occurs in the log.
     pub(crate) fn count(&self, text: &str) -> usize {
-        fs::read_to_string(&self.file).unwrap().matches(text).count()
+        fs::read_to_string(&self.file)
+            .unwrap()
+            .matches(text)
+            .count()
     }
 }

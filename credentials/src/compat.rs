@@ -13,6 +13,7 @@ impl Secret {
     #[doc(hidden)]
     #[deprecated(note = "use `verify`, which follows reloads")]
     pub fn proven(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<&Key> {
-        self.initial_keys().verify(proof, caller_hello, called_hello)
+        self.initial_keys()
+            .verify(proof, caller_hello, called_hello)
     }
 }

@@ -47,7 +47,12 @@ pub struct Evicted {
 impl<T: Send + 'static> ConnectionTasks<T> {
     /// Creates the tasks of `port`, which is a noun phrase such as "the client port".
     pub fn new(port: &'static str) -> Self {
-        Self { port, tasks: JoinSet::new(), pending: Arc::default(), next_number: 0 }
+        Self {
+            port,
+            tasks: JoinSet::new(),
+            pending: Arc::default(),
+            next_number: 0,
+        }
     }
 
     /// Returns the number of tasks. A task counts until [`join_next`](Self::join_next) has seen its end.
@@ -68,10 +73,16 @@ impl<T: Send + 'static> ConnectionTasks<T> {
         let number = self.next_number;
         self.next_number += 1;
         // Insert before the spawn, because another thread may run the task at once.
-        let connection = PendingConnection { remote_addr: stream.remote_addr(), task: None };
+        let connection = PendingConnection {
+            remote_addr: stream.remote_addr(),
+            task: None,
+        };
         lock(&self.pending).insert(number, connection);
 
-        let admission = Admission { number, pending: self.pending.clone() };
+        let admission = Admission {
+            number,
+            pending: self.pending.clone(),
+        };
         let guard = TaskGuard(admission.clone());
         // An `async` block would store the future twice, and some futures of connections are large.
         let guarded = serve(stream, admission).map(move |output| {
@@ -89,7 +100,9 @@ impl<T: Send + 'static> ConnectionTasks<T> {
     pub fn evict_oldest(&mut self) -> Option<Evicted> {
         let (_, oldest) = lock(&self.pending).pop_first()?;
         oldest.task?.abort();
-        Some(Evicted { remote_addr: oldest.remote_addr })
+        Some(Evicted {
+            remote_addr: oldest.remote_addr,
+        })
     }
 
     /// Waits until a task ends, and returns its result, or `None` if it was evicted or has panicked.

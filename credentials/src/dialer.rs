@@ -53,10 +53,17 @@ pub trait Dialer: Send + Sync + 'static {
             Some((_, rest)) => {
                 let authority = rest.split(['/', '?', '#']).next()?;
                 // The port of a URL is optional.
-                authority.parse().or_else(|_| format!("{authority}:0").parse()).ok()?
+                authority
+                    .parse()
+                    .or_else(|_| format!("{authority}:0").parse())
+                    .ok()?
             }
         };
-        Some(parsed.ip().map_or_else(|| parsed.host().to_owned(), |ip| ip.to_string()))
+        Some(
+            parsed
+                .ip()
+                .map_or_else(|| parsed.host().to_owned(), |ip| ip.to_string()),
+        )
     }
 }
 
@@ -82,7 +89,9 @@ pub struct TcpDialer {
 impl TcpDialer {
     /// Creates a dialer that resolves addresses with `resolver` instead of the system's resolver.
     pub fn with_resolver(resolver: impl Resolver) -> Self {
-        Self { resolver: Some(Box::new(resolver)) }
+        Self {
+            resolver: Some(Box::new(resolver)),
+        }
     }
 }
 
@@ -98,7 +107,12 @@ impl Dialer for TcpDialer {
     }
 
     async fn resolve(&self, address: &str) -> io::Result<Vec<String>> {
-        let resolved = self.resolver.as_deref().unwrap_or(&SystemResolver).resolve(address).await?;
+        let resolved = self
+            .resolver
+            .as_deref()
+            .unwrap_or(&SystemResolver)
+            .resolve(address)
+            .await?;
         Ok(resolved.iter().map(ToString::to_string).collect())
     }
 
@@ -106,7 +120,8 @@ impl Dialer for TcpDialer {
         if self.resolver.is_some() {
             return Ok(address.to_owned());
         }
-        let checked = Address::to_dial(address).map_err(|problem| TransportError(problem.to_string()))?;
+        let checked =
+            Address::to_dial(address).map_err(|problem| TransportError(problem.to_string()))?;
         Ok(checked.to_string())
     }
 }
@@ -172,7 +187,10 @@ mod tests {
             ("node-1.example:7000", Some("node-1.example")),
             ("tcp://10.0.0.1:7000/", Some("10.0.0.1")),
             ("[fe80::1%2]:7000", Some("fe80::1")),
-            ("https://node-1.example/members?via=a://b", Some("node-1.example")),
+            (
+                "https://node-1.example/members?via=a://b",
+                Some("node-1.example"),
+            ),
             ("http://[::1]/members", Some("::1")),
             ("http://[::1]:8000/members", Some("::1")),
             ("http://user:password@node-1.example", None),
@@ -180,7 +198,11 @@ mod tests {
             ("/run/orders.sock", None),
             ("orders.sock", None),
         ] {
-            assert_eq!(TcpDialer::default().server_name(address).as_deref(), host, "{address}");
+            assert_eq!(
+                TcpDialer::default().server_name(address).as_deref(),
+                host,
+                "{address}"
+            );
         }
     }
 }

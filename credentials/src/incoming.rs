@@ -47,18 +47,31 @@ impl Incoming {
     pub fn new<S: AsyncRead + AsyncWrite + Send + 'static>(
         connections: impl Stream<Item = io::Result<S>> + Send + 'static,
     ) -> Self {
-        let connections = AssertUnwindSafe(connections).catch_unwind().map(|next| match next {
-            Ok(accepted) => accepted.map(ByteStream::new),
-            Err(_) => Err(io::Error::other("the stream of incoming connections panicked")),
-        });
+        let connections = AssertUnwindSafe(connections)
+            .catch_unwind()
+            .map(|next| match next {
+                Ok(accepted) => accepted.map(ByteStream::new),
+                Err(_) => Err(io::Error::other(
+                    "the stream of incoming connections panicked",
+                )),
+            });
         let connections = Mutex::new(connections.boxed());
-        Self { connections, has_ended: false, local_addr: NO_ADDRESS, is_local: false, resume_at: None }
+        Self {
+            connections,
+            has_ended: false,
+            local_addr: NO_ADDRESS,
+            is_local: false,
+            resume_at: None,
+        }
     }
 
     /// Creates a source of the connections that are passed to the returned sender, for example by an HTTP handler.
     pub fn channel() -> (IncomingSender, Self) {
         let (sender, mut receiver) = mpsc::channel(BACKLOG_MAX);
-        (IncomingSender(sender), Self::new(poll_fn(move |cx| receiver.poll_recv(cx)).map(Ok)))
+        (
+            IncomingSender(sender),
+            Self::new(poll_fn(move |cx| receiver.poll_recv(cx)).map(Ok)),
+        )
     }
 
     /// Returns the address of the TCP listener, or `0.0.0.0:0` for any other source.
@@ -107,15 +120,27 @@ impl From<TcpListener> for Incoming {
         let local_addr = listener.local_addr().unwrap_or(NO_ADDRESS);
         let wrap = |(stream, address)| ByteStream::new(stream).with_remote_addr(address);
         let connections = poll_fn(move |cx| listener.poll_accept(cx).map_ok(wrap).map(Some));
-        Self { local_addr, is_local: local_addr.ip().to_canonical().is_loopback(), ..Self::new(connections) }
+        Self {
+            local_addr,
+            is_local: local_addr.ip().to_canonical().is_loopback(),
+            ..Self::new(connections)
+        }
     }
 }
 
 #[cfg(unix)]
 impl From<tokio::net::UnixListener> for Incoming {
     fn from(listener: tokio::net::UnixListener) -> Self {
-        let connections = poll_fn(move |cx| listener.poll_accept(cx).map_ok(|(stream, _)| stream).map(Some));
-        Self { is_local: true, ..Self::new(connections) }
+        let connections = poll_fn(move |cx| {
+            listener
+                .poll_accept(cx)
+                .map_ok(|(stream, _)| stream)
+                .map(Some)
+        });
+        Self {
+            is_local: true,
+            ..Self::new(connections)
+        }
     }
 }
 
@@ -132,7 +157,9 @@ impl fmt::Display for Incoming {
 
 impl fmt::Debug for Incoming {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Incoming").field("local_addr", &self.local_addr).finish_non_exhaustive()
+        f.debug_struct("Incoming")
+            .field("local_addr", &self.local_addr)
+            .finish_non_exhaustive()
     }
 }
 
@@ -166,18 +193,46 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn error_delays_next_accept_also_if_cancelled() {
-        let mut incoming = Incoming::new(stream::iter([Err(io::Error::other("no files")), Ok(duplex(1).0)]));
+        let mut incoming = Incoming::new(stream::iter([
+            Err(io::Error::other("no files")),
+            Ok(duplex(1).0),
+        ]));
         assert_eq!(incoming.accept().await.unwrap_err().to_string(), "no files");
-        assert!(timeout(ACCEPT_BACKOFF * 2 / 3, incoming.accept()).await.is_err());
-        timeout(ACCEPT_BACKOFF * 2 / 3, incoming.accept()).await.unwrap().unwrap();
+        assert!(
+            timeout(ACCEPT_BACKOFF * 2 / 3, incoming.accept())
+                .await
+                .is_err()
+        );
+        timeout(ACCEPT_BACKOFF * 2 / 3, incoming.accept())
+            .await
+            .unwrap()
+            .unwrap();
     }
 
     #[tokio::test(start_paused = true)]
     async fn panic_and_end_of_stream_are_each_reported_once() {
         let mut incoming = Incoming::new::<DuplexStream>(poll_fn(|_| panic!("a bug")));
-        assert!(incoming.accept().await.unwrap_err().to_string().contains("panicked"));
-        assert!(incoming.accept().await.unwrap_err().to_string().contains("has ended"));
-        assert!(timeout(Duration::from_secs(3600), incoming.accept()).await.is_err());
+        assert!(
+            incoming
+                .accept()
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("panicked")
+        );
+        assert!(
+            incoming
+                .accept()
+                .await
+                .unwrap_err()
+                .to_string()
+                .contains("has ended")
+        );
+        assert!(
+            timeout(Duration::from_secs(3600), incoming.accept())
+                .await
+                .is_err()
+        );
     }
 
     #[tokio::test]
@@ -185,9 +240,21 @@ mod tests {
         let (sender, incoming) = Incoming::channel();
         (0..BACKLOG_MAX).for_each(|_| sender.send(duplex(1).0).unwrap());
         let (mut near, far) = duplex(1);
-        assert!(sender.send(far).unwrap_err().to_string().contains("too many connections"));
+        assert!(
+            sender
+                .send(far)
+                .unwrap_err()
+                .to_string()
+                .contains("too many connections")
+        );
         assert_eq!(near.read(&mut [0]).await.unwrap(), 0);
         drop(incoming);
-        assert!(sender.send(duplex(1).0).unwrap_err().to_string().contains("has stopped"));
+        assert!(
+            sender
+                .send(duplex(1).0)
+                .unwrap_err()
+                .to_string()
+                .contains("has stopped")
+        );
     }
 }

@@ -30,7 +30,10 @@ struct Logged {
 impl<K: Eq + Hash> LogThrottle<K> {
     /// Creates a throttle for at most `subjects_max` subjects. While all of them are recent, events of further subjects are not logged.
     pub fn new(subjects_max: usize) -> Self {
-        Self { logged: HashMap::new(), subjects_max }
+        Self {
+            logged: HashMap::new(),
+            subjects_max,
+        }
     }
 
     /// Returns `Some` if the event should be logged now, with the number of repetitions suppressed since the last log line.
@@ -46,18 +49,34 @@ impl<K: Eq + Hash> LogThrottle<K> {
                 return None;
             }
             let backoff = Backoff::new(WAIT_MIN, WAIT_MAX);
-            let wait = if since < WAIT_MAX + logged.wait { backoff.after(logged.wait) } else { WAIT_MIN };
+            let wait = if since < WAIT_MAX + logged.wait {
+                backoff.after(logged.wait)
+            } else {
+                WAIT_MIN
+            };
             let suppressed = logged.suppressed;
-            *logged = Logged { last: now, wait, suppressed: 0 };
+            *logged = Logged {
+                last: now,
+                wait,
+                suppressed: 0,
+            };
             return Some(suppressed);
         }
         if self.logged.len() >= self.subjects_max {
-            self.logged.retain(|_, logged| now.saturating_duration_since(logged.last) < WAIT_MAX);
+            self.logged
+                .retain(|_, logged| now.saturating_duration_since(logged.last) < WAIT_MAX);
         }
         if self.logged.len() >= self.subjects_max {
             return None;
         }
-        self.logged.insert(subject, Logged { last: now, wait: WAIT_MIN, suppressed: 0 });
+        self.logged.insert(
+            subject,
+            Logged {
+                last: now,
+                wait: WAIT_MIN,
+                suppressed: 0,
+            },
+        );
         Some(0)
     }
 }
@@ -72,11 +91,20 @@ mod tests {
         let begin = Instant::now();
         let logged: Vec<_> = (0..7_300)
             .filter_map(|second| {
-                let suppressed = throttle.may_log_at("refused", begin + Duration::from_secs(second))?;
+                let suppressed =
+                    throttle.may_log_at("refused", begin + Duration::from_secs(second))?;
                 Some((second, suppressed))
             })
             .collect();
-        let expected = [(0, 0), (60, 59), (180, 119), (420, 239), (900, 479), (1_860, 959), (3_780, 1_919)];
+        let expected = [
+            (0, 0),
+            (60, 59),
+            (180, 119),
+            (420, 239),
+            (900, 479),
+            (1_860, 959),
+            (3_780, 1_919),
+        ];
         assert_eq!(logged[..7], expected);
         assert_eq!(logged[7..], [], "then once an hour");
     }
@@ -88,14 +116,21 @@ mod tests {
         throttle.may_log_at(1, begin);
         throttle.may_log_at(1, begin + WAIT_MIN);
         assert_eq!(throttle.may_log_at(1, begin + WAIT_MAX * 3), Some(0));
-        assert_eq!(throttle.may_log_at(1, begin + WAIT_MAX * 3 + WAIT_MIN), Some(0), "the interval is reset");
+        assert_eq!(
+            throttle.may_log_at(1, begin + WAIT_MAX * 3 + WAIT_MIN),
+            Some(0),
+            "the interval is reset"
+        );
     }
 
     #[test]
     fn subjects_are_bounded_and_old_ones_are_dropped() {
         let mut throttle = LogThrottle::new(2);
         let begin = Instant::now();
-        assert_eq!([1, 2, 3].map(|subject| throttle.may_log_at(subject, begin)), [Some(0), Some(0), None]);
+        assert_eq!(
+            [1, 2, 3].map(|subject| throttle.may_log_at(subject, begin)),
+            [Some(0), Some(0), None]
+        );
         assert_eq!(throttle.may_log_at(3, begin + WAIT_MAX), Some(0));
         assert_eq!(throttle.logged.len(), 1);
     }

@@ -14,8 +14,7 @@ use crate::{saved, secret_list};
 
 const EMPTY: &str = "it is empty; write the password into it";
 const NOT_TEXT: &str = "it is not text; save it as UTF-8";
-const SEVERAL_LINES: &str =
-    "it has more than one line of text; is it the right file? A further password begins with `accept:`";
+const SEVERAL_LINES: &str = "it has more than one line of text; is it the right file? A further password begins with `accept:`";
 
 /// The accepted passwords of a user or a port, of which only digests are kept. Clones share them.
 ///
@@ -66,8 +65,15 @@ type Digest = CtOutput<Hmac<Sha256>>;
 impl PasswordList {
     /// Creates a list with a single password. An empty password matches nothing.
     pub fn new(password: &[u8]) -> Self {
-        let accepted = Accepted { digests: vec![digest(password)], count: 1, warning: None };
-        Self { file: None, accepted: Arc::new(Mutex::new(accepted)) }
+        let accepted = Accepted {
+            digests: vec![digest(password)],
+            count: 1,
+            warning: None,
+        };
+        Self {
+            file: None,
+            accepted: Arc::new(Mutex::new(accepted)),
+        }
     }
 
     /// Reads the passwords from a file, and logs a warning if the file looks like a mistyped list.
@@ -77,7 +83,10 @@ impl PasswordList {
     pub fn from_file(file: PasswordFile) -> io::Result<Self> {
         let accepted = file.read_accepted()?;
         accepted.log_warning();
-        Ok(Self { file: Some(file), accepted: Arc::new(Mutex::new(accepted)) })
+        Ok(Self {
+            file: Some(file),
+            accepted: Arc::new(Mutex::new(accepted)),
+        })
     }
 
     /// Returns whether the passwords came from a file.
@@ -90,7 +99,9 @@ impl PasswordList {
     /// # Errors
     /// The errors of [`from_file`](Self::from_file). Nothing changes then.
     pub fn reload(&self) -> io::Result<()> {
-        let Some(file) = &self.file else { return Ok(()) };
+        let Some(file) = &self.file else {
+            return Ok(());
+        };
         let reloaded = file.read_accepted()?;
         let mut accepted = lock(&self.accepted);
         if *accepted != reloaded {
@@ -156,15 +167,29 @@ impl PasswordFile {
                     return Err(self.invalid(EMPTY));
                 }
                 let (current, further) = secret_list::split(&file.bytes);
-                digests.extend(iter::once(current).chain(further).map(|part| digest(part.trim_ascii())));
+                digests.extend(
+                    iter::once(current)
+                        .chain(further)
+                        .map(|part| digest(part.trim_ascii())),
+                );
             }
         }
-        let warning = secrets.mistake.map(|mistake| format!("{}: {mistake}", printable_path(&self.path)));
-        Ok(Accepted { digests, count: passwords.len(), warning })
+        let warning = secrets
+            .mistake
+            .map(|mistake| format!("{}: {mistake}", printable_path(&self.path)));
+        Ok(Accepted {
+            digests,
+            count: passwords.len(),
+            warning,
+        })
     }
 
     fn invalid(&self, problem: &str) -> io::Error {
-        let message = format!("cannot read {} from {}: {problem}", self.subject, printable_path(&self.path));
+        let message = format!(
+            "cannot read {} from {}: {problem}",
+            self.subject,
+            printable_path(&self.path)
+        );
         io::Error::new(io::ErrorKind::InvalidData, message)
     }
 }
@@ -210,8 +235,14 @@ fn without_editor_marks(password: &[u8]) -> &[u8] {
 fn digest(password: &[u8]) -> Digest {
     let stripped = without_editor_marks(password);
     // Marks alone must not match the empty password, which stands for no password.
-    let significant = if stripped.is_empty() { password } else { stripped };
-    Hmac::<Sha256>::new(&[0; 64].into()).chain_update(significant).finalize()
+    let significant = if stripped.is_empty() {
+        password
+    } else {
+        stripped
+    };
+    Hmac::<Sha256>::new(&[0; 64].into())
+        .chain_update(significant)
+        .finalize()
 }
 
 #[cfg(test)]
@@ -226,7 +257,11 @@ mod tests {
     use crate::saved::tests::encodings;
 
     fn describe(file: &NamedTempFile, format: PasswordFormat) -> PasswordFile {
-        PasswordFile { path: file.path().to_owned(), subject: "the password", format }
+        PasswordFile {
+            path: file.path().to_owned(),
+            subject: "the password",
+            format,
+        }
     }
 
     fn load(content: &[u8], format: PasswordFormat) -> io::Result<PasswordList> {
@@ -240,7 +275,10 @@ mod tests {
         for format in [Line, Bytes] {
             for saved in encodings(" se same \t\r\naccept: next \r\n") {
                 let list = load(&saved, format).unwrap();
-                assert!(list.matches(b"se same") && list.matches(b"next"), "{format:?}: {saved:?}");
+                assert!(
+                    list.matches(b"se same") && list.matches(b"next"),
+                    "{format:?}: {saved:?}"
+                );
                 for wrong in ["", "\n", "se", "sesame", "accept: next"] {
                     assert!(!list.matches(wrong.as_bytes()), "{format:?}: {wrong:?}");
                 }
@@ -258,7 +296,10 @@ mod tests {
 
         let binary = vec![0xff, b'\n', 0, 0x80];
         for saved in encodings("two\nlines\n").into_iter().chain([binary]) {
-            assert!(load(&saved, Bytes).unwrap().matches(saved.trim_ascii()), "{saved:?}");
+            assert!(
+                load(&saved, Bytes).unwrap().matches(saved.trim_ascii()),
+                "{saved:?}"
+            );
         }
     }
 
@@ -288,7 +329,11 @@ mod tests {
             fs::write(&file, content).unwrap();
             let list = PasswordList::from_file(describe(&file, Bytes)).unwrap();
             list.reload().unwrap();
-            assert_eq!(log.count("several lines are taken as a single secret"), 1, "{content:?}");
+            assert_eq!(
+                log.count("several lines are taken as a single secret"),
+                1,
+                "{content:?}"
+            );
         }
     }
 

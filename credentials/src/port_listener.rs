@@ -27,7 +27,12 @@ pub struct PortListener {
 impl PortListener {
     /// Creates the listener of `port`, which is a noun phrase such as "the client port".
     pub fn new(port: &'static str, incoming: Incoming) -> Self {
-        Self { port, incoming, errors: LogThrottle::new(LOGGED_ERRORS_MAX), evictions: LogThrottle::new(1) }
+        Self {
+            port,
+            incoming,
+            errors: LogThrottle::new(LOGGED_ERRORS_MAX),
+            evictions: LogThrottle::new(1),
+        }
     }
 
     /// Waits for the next connection. Never returns once the source has ended. Cancel safe.
@@ -38,16 +43,25 @@ impl PortListener {
                 Err(error) => error,
             };
             // The end is reported only once, so earlier errors must not throttle it.
-            let withheld =
-                if self.incoming.has_ended() { Some(0) } else { self.errors.may_log(error.to_string()) };
-            self.log(withheld, &format_args!("cannot accept a connection: {error}"));
+            let withheld = if self.incoming.has_ended() {
+                Some(0)
+            } else {
+                self.errors.may_log(error.to_string())
+            };
+            self.log(
+                withheld,
+                &format_args!("cannot accept a connection: {error}"),
+            );
         }
     }
 
     /// Logs that a connection was closed to make room for a new connection.
     pub(crate) fn log_eviction(&mut self) {
         let withheld = self.evictions.may_log(());
-        self.log(withheld, &"too many connections are waiting: each new connection closes the oldest");
+        self.log(
+            withheld,
+            &"too many connections are waiting: each new connection closes the oldest",
+        );
     }
 
     /// Logs a problem. `withheld` is the result of [`LogThrottle::may_log`].
@@ -78,16 +92,24 @@ mod tests {
         let log = CapturedLog::start();
         let errors = (0..20).map(|_| Err(io::Error::other("no files")));
         let connections = stream::iter(errors.chain([Ok(duplex(1).0)]));
-        PortListener::new("the port", Incoming::new(connections)).accept().await;
-        assert_eq!(log.count("listener error at the port: cannot accept a connection: no files"), 1);
+        PortListener::new("the port", Incoming::new(connections))
+            .accept()
+            .await;
+        assert_eq!(
+            log.count("listener error at the port: cannot accept a connection: no files"),
+            1
+        );
     }
 
     #[tokio::test(start_paused = true)]
     async fn end_of_source_is_logged_beyond_rate_limit() {
         let log = CapturedLog::start();
-        let errors = (0..20).map(|number| Err::<ByteStream, _>(io::Error::other(format!("error {number}"))));
+        let errors =
+            (0..20).map(|number| Err::<ByteStream, _>(io::Error::other(format!("error {number}"))));
         let mut listener = PortListener::new("the port", Incoming::new(stream::iter(errors)));
-        timeout(Duration::from_secs(60), listener.accept()).await.unwrap_err();
+        timeout(Duration::from_secs(60), listener.accept())
+            .await
+            .unwrap_err();
         assert_eq!(log.count("connection: error"), LOGGED_ERRORS_MAX);
         assert_eq!(log.count("has ended"), 1);
     }

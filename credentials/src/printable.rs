@@ -5,7 +5,9 @@ pub fn printable(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         // The ranges are the separators of lines and paragraphs, and the characters that change the direction of text.
-        if character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+        if character.is_control()
+            || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        {
             escaped.extend(character.escape_default());
         } else {
             escaped.push(character);
@@ -20,6 +22,9 @@ mod tests {
 
     #[test]
     fn control_characters_are_escaped_and_others_are_kept() {
-        assert_eq!(printable("å \"a\"\n\u{1b}[2J\u{202e}"), r#"å "a"\n\u{1b}[2J\u{202e}"#);
+        assert_eq!(
+            printable("å \"a\"\n\u{1b}[2J\u{202e}"),
+            r#"å "a"\n\u{1b}[2J\u{202e}"#
+        );
     }
 }

@@ -23,14 +23,20 @@ pub struct RefusalLog {
 impl RefusalLog {
     /// Creates the log of `port`, which is a noun phrase such as "the client port".
     pub fn new(port: &'static str) -> Self {
-        Self { port, throttle: Mutex::new(LogThrottle::new(SUBJECTS_MAX)) }
+        Self {
+            port,
+            throttle: Mutex::new(LogThrottle::new(SUBJECTS_MAX)),
+        }
     }
 
     /// Logs a refusal. `cause` is the category for the rate limit. `reason` states the fault and the remedy, and may hold untrusted text.
     pub fn record(&self, from: Option<SocketAddr>, cause: &'static str, reason: &str) {
         let subject = (from.map(|address| address.ip()), cause);
         let report = lock(&self.throttle).may_log(subject);
-        let from = from.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
+        let from = from.map_or_else(
+            || "an unknown address".to_owned(),
+            |address| address.to_string(),
+        );
         let (port, reason) = (self.port, printable(reason));
         match report {
             Some(0) => warn!("{port} refused a connection from {from}: {reason}"),
@@ -50,10 +56,20 @@ impl RefusalLog {
         if let Some((cause, reason)) = crate::tls_failure::explain(error) {
             return self.record(from, cause, &reason);
         }
-        if matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof) {
-            debug!("a client of {} disconnected during the TLS handshake: {error}", self.port);
+        if matches!(
+            error.kind(),
+            BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof
+        ) {
+            debug!(
+                "a client of {} disconnected during the TLS handshake: {error}",
+                self.port
+            );
         } else {
-            self.record(from, "tls", &format!("its TLS handshake failed: {error}; connect with TLS 1.3"));
+            self.record(
+                from,
+                "tls",
+                &format!("its TLS handshake failed: {error}; connect with TLS 1.3"),
+            );
         }
     }
 }

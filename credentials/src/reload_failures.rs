@@ -25,7 +25,10 @@ struct State {
 
 impl Default for ReloadFailures {
     fn default() -> Self {
-        Self(Mutex::new(State { causes: BTreeMap::new(), throttle: LogThrottle::new(LOGGED_ERRORS_MAX) }))
+        Self(Mutex::new(State {
+            causes: BTreeMap::new(),
+            throttle: LogThrottle::new(LOGGED_ERRORS_MAX),
+        }))
     }
 }
 
@@ -48,7 +51,9 @@ impl ReloadFailures {
     pub fn check_health(&self, findings: &mut Findings) {
         let remedy = "correct the files before the member restarts";
         for (subject, cause) in &self.state().causes {
-            findings.conditions.push(Condition::warning(ProblemKind::Other, cause, remedy).subject(*subject));
+            findings
+                .conditions
+                .push(Condition::warning(ProblemKind::Other, cause, remedy).subject(*subject));
         }
     }
 

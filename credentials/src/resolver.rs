@@ -36,8 +36,9 @@ pub struct SystemResolver;
 #[async_trait]
 impl Resolver for SystemResolver {
     async fn resolve(&self, address: &str) -> io::Result<Vec<SocketAddr>> {
-        let address: Address =
-            address.parse().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let address: Address = address
+            .parse()
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
         let address = address.to_string();
         match address.parse() {
             Ok(number) => Ok(vec![number]),
@@ -70,12 +71,14 @@ async fn shared_lookup(
     };
     if is_first {
         let looked_up = name.clone();
-        let lookup = thread::Builder::new().name("quorate-lookup".to_owned()).spawn(move || {
-            let found = look_up(&looked_up).map_err(|error| (error.kind(), error.to_string()));
-            for waiting in take_waiters(&looked_up) {
-                let _ = waiting.send(found.clone()); // unless the caller has timed out
-            }
-        });
+        let lookup = thread::Builder::new()
+            .name("quorate-lookup".to_owned())
+            .spawn(move || {
+                let found = look_up(&looked_up).map_err(|error| (error.kind(), error.to_string()));
+                for waiting in take_waiters(&looked_up) {
+                    let _ = waiting.send(found.clone()); // unless the caller has timed out
+                }
+            });
         if let Err(error) = lookup {
             take_waiters(&name);
             return Err(error);
@@ -83,7 +86,9 @@ async fn shared_lookup(
     }
     match result.await {
         Ok(found) => found.map_err(|(kind, text)| io::Error::new(kind, text)),
-        Err(_) => Err(io::Error::other("no thread could be started to look the name up")),
+        Err(_) => Err(io::Error::other(
+            "no thread could be started to look the name up",
+        )),
     }
 }
 
@@ -115,7 +120,10 @@ mod tests {
     fn hanging_lookup(_: &str) -> io::Result<Vec<SocketAddr>> {
         LOOKUP_COUNT.fetch_add(1, Ordering::Relaxed);
         let _gate = lock(&LOOKUP_GATE);
-        "127.0.0.1:7".parse().map(|address| vec![address]).map_err(io::Error::other)
+        "127.0.0.1:7"
+            .parse()
+            .map(|address| vec![address])
+            .map_err(io::Error::other)
     }
 
     #[test]
@@ -123,11 +131,16 @@ mod tests {
         let gate = LOOKUP_GATE.lock().unwrap();
         let (ended, end) = mpsc::channel();
         thread::spawn(move || {
-            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()
+                .unwrap();
             runtime.block_on(async {
                 for _ in 0..5 {
                     let lookup = shared_lookup("silent".to_owned(), hanging_lookup);
-                    tokio::time::timeout(Duration::from_millis(5), lookup).await.unwrap_err();
+                    tokio::time::timeout(Duration::from_millis(5), lookup)
+                        .await
+                        .unwrap_err();
                 }
             });
             drop(runtime);
@@ -136,22 +149,41 @@ mod tests {
         end.recv_timeout(TIMEOUT).expect("the runtime ends");
         let waiting = lookups()["silent"].len();
         assert_eq!(waiting, 1, "cancelled callers are pruned, except the last");
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
         let found = runtime.block_on(async {
             let mut late = pin!(shared_lookup("silent".to_owned(), hanging_lookup));
-            tokio::time::timeout(Duration::ZERO, &mut late).await.unwrap_err();
+            tokio::time::timeout(Duration::ZERO, &mut late)
+                .await
+                .unwrap_err();
             drop(gate);
             late.await.unwrap()
         });
         assert_eq!(found, [SocketAddr::from(([127, 0, 0, 1], 7))]);
-        assert_eq!(LOOKUP_COUNT.load(Ordering::Relaxed), 1, "all callers shared 1 lookup");
+        assert_eq!(
+            LOOKUP_COUNT.load(Ordering::Relaxed),
+            1,
+            "all callers shared 1 lookup"
+        );
     }
 
     #[tokio::test]
     async fn address_without_port_fails_with_remedy() {
-        let error = SystemResolver.resolve("node-2").await.unwrap_err().to_string();
-        assert!(error.contains("it has no port; write node-2:PORT"), "{error}");
-        assert_eq!(SystemResolver.resolve("tcp://[::1]:7/").await.unwrap(), ["[::1]:7".parse().unwrap()]);
+        let error = SystemResolver
+            .resolve("node-2")
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("it has no port; write node-2:PORT"),
+            "{error}"
+        );
+        assert_eq!(
+            SystemResolver.resolve("tcp://[::1]:7/").await.unwrap(),
+            ["[::1]:7".parse().unwrap()]
+        );
     }
 
     #[cfg(target_os = "linux")] // where the first interface is called lo

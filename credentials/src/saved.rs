@@ -13,7 +13,9 @@ pub fn text(bytes: &[u8]) -> Option<Cow<'_, str>> {
         // Without a byte order mark, UTF-16 is recognised only for ASCII text, in which every other byte is zero.
         ([1..=0xff, 0, ..], little, _) => utf_16(bytes, little).filter(|text| text.is_ascii()),
         ([0, 1..=0xff, ..], _, big) => utf_16(bytes, big).filter(|text| text.is_ascii()),
-        _ => std::str::from_utf8(without_bom(bytes)).ok().map(Cow::Borrowed),
+        _ => std::str::from_utf8(without_bom(bytes))
+            .ok()
+            .map(Cow::Borrowed),
     }
 }
 
@@ -25,7 +27,9 @@ pub(crate) fn without_bom(bytes: &[u8]) -> &[u8] {
 fn utf_16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Option<Cow<'static, str>> {
     let (pairs, rest) = bytes.as_chunks();
     let units = pairs.iter().map(|pair| unit(*pair));
-    let text = char::decode_utf16(units).collect::<Result<String, _>>().ok()?;
+    let text = char::decode_utf16(units)
+        .collect::<Result<String, _>>()
+        .ok()?;
     rest.is_empty().then_some(text.into())
 }
 
@@ -35,7 +39,8 @@ pub(crate) mod tests {
 
     /// Returns `text` in every supported encoding.
     pub(crate) fn encodings(text: &str) -> Vec<Vec<u8>> {
-        let in_units = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        let in_units =
+            |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
         let (little, big) = (in_units(u16::to_le_bytes), in_units(u16::to_be_bytes));
         vec![
             text.into(),
@@ -60,7 +65,13 @@ pub(crate) mod tests {
             );
         }
         assert_eq!(text(b"").as_deref(), Some(""));
-        for none in [&[0xff, 0xfe, 1][..], &[0xff, 0xfe, 0, 0xd8], &[0x80, 1, 2], &[0xff], &[1, 0, 1, 1]] {
+        for none in [
+            &[0xff, 0xfe, 1][..],
+            &[0xff, 0xfe, 0, 0xd8],
+            &[0x80, 1, 2],
+            &[0xff],
+            &[1, 0, 1, 1],
+        ] {
             assert_eq!(text(none), None);
         }
     }

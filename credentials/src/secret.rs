@@ -96,7 +96,11 @@ impl Secret {
     }
 
     fn with_keys(file: Option<PathBuf>, keys: Keys) -> Self {
-        Self(Arc::new(Shared { file, initial_keys: keys.clone(), keys: Mutex::new(keys) }))
+        Self(Arc::new(Shared {
+            file,
+            initial_keys: keys.clone(),
+            keys: Mutex::new(keys),
+        }))
     }
 
     /// Reads the file again. New connections use the new secrets; established connections stay open.
@@ -104,10 +108,13 @@ impl Secret {
     /// # Errors
     /// If the file is invalid or the secret came from memory; nothing changes then.
     pub fn reload(&self) -> Result<(), TransportError> {
-        let in_memory = || TransportError("the secret came from memory; replace it from there".to_owned());
+        let in_memory =
+            || TransportError("the secret came from memory; replace it from there".to_owned());
         let (keys, warning) = Keys::read(self.0.file.as_ref().ok_or_else(in_memory)?)?;
         let previous = std::mem::replace(&mut *self.keys(), keys.clone());
-        warning.filter(|_| previous != keys).inspect(|warning| tracing::warn!("{warning}"));
+        warning
+            .filter(|_| previous != keys)
+            .inspect(|warning| tracing::warn!("{warning}"));
         Ok(())
     }
 
@@ -133,7 +140,9 @@ impl Secret {
 
     /// Verifies the dialling side's proof against all accepted secrets. Returns the matching key, or `None` if the proof is invalid.
     pub fn verify(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<Key> {
-        self.keys().verify(proof, caller_hello, called_hello).cloned()
+        self.keys()
+            .verify(proof, caller_hello, called_hello)
+            .cloned()
     }
 
     /// Derives a key for another purpose, such as encryption, from the current secret. The result reveals nothing about the secret or the keys
@@ -144,7 +153,10 @@ impl Secret {
 
     /// Derives a key like [`derive`](Self::derive) from each accepted secret, beginning with the current secret.
     pub fn derive_accepted(&self, purpose: &str) -> Vec<[u8; DERIVED_BYTES]> {
-        self.keys().accepted().map(|key| key.derive(purpose)).collect()
+        self.keys()
+            .accepted()
+            .map(|key| key.derive(purpose))
+            .collect()
     }
 
     /// Returns a publicly known key for `purpose`, for use where no secret is configured.
@@ -170,7 +182,8 @@ impl Keys {
             )));
         }
         let numbered = |(number, secret): (usize, &&[u8])| {
-            Key::new(secret).map_err(|error| TransportError(format!("further secret {number}: {error}")))
+            Key::new(secret)
+                .map_err(|error| TransportError(format!("further secret {number}: {error}")))
         };
         let current = Key::new(current)?;
         Ok(Self {
@@ -183,8 +196,8 @@ impl Keys {
     /// Reads a file. Also returns a warning if the file looks like a mistyped list.
     fn read(path: &Path) -> Result<(Self, Option<String>), TransportError> {
         let name = printable_path(path);
-        let file =
-            SecretFile::read(path, "the shared secret").map_err(|error| TransportError(error.to_string()))?;
+        let file = SecretFile::read(path, "the shared secret")
+            .map_err(|error| TransportError(error.to_string()))?;
         let (keys, mistake) =
             Self::parse(&file).map_err(|error| TransportError(format!("{name}: {error}")))?;
         Ok((keys, mistake.map(|mistake| format!("{name}: {mistake}"))))
@@ -197,23 +210,41 @@ impl Keys {
         if secrets.further.is_empty() && Key::new(&secrets.current).is_err() {
             secrets = file.binary_secrets();
         }
-        let Secrets { current, further, mistake } = secrets;
+        let Secrets {
+            current,
+            further,
+            mistake,
+        } = secrets;
         let further: Vec<&[u8]> = further.iter().map(Vec::as_slice).collect();
         let keys = Self::new(&current, &further)?;
-        let legacy = Key::new(file.bytes.trim_ascii()).ok().filter(|legacy| *legacy != keys.current);
+        let legacy = Key::new(file.bytes.trim_ascii())
+            .ok()
+            .filter(|legacy| *legacy != keys.current);
         Ok((Self { legacy, ..keys }, mistake))
     }
 
     fn accepted(&self) -> impl Iterator<Item = &Key> {
-        [&self.current].into_iter().chain(&self.further).chain(&self.legacy)
+        [&self.current]
+            .into_iter()
+            .chain(&self.further)
+            .chain(&self.legacy)
     }
 
     pub(crate) fn proving(&self, refused: bool) -> &Key {
-        self.legacy.as_ref().filter(|_| refused).unwrap_or(&self.current)
+        self.legacy
+            .as_ref()
+            .filter(|_| refused)
+            .unwrap_or(&self.current)
     }
 
-    pub(crate) fn verify(&self, proof: &[u8], caller_hello: &[u8], called_hello: &[u8]) -> Option<&Key> {
-        self.accepted().find(|key| key.is_proof(proof, Side::Caller, caller_hello, called_hello))
+    pub(crate) fn verify(
+        &self,
+        proof: &[u8],
+        caller_hello: &[u8],
+        called_hello: &[u8],
+    ) -> Option<&Key> {
+        self.accepted()
+            .find(|key| key.is_proof(proof, Side::Caller, caller_hello, called_hello))
     }
 }
 
@@ -226,7 +257,11 @@ impl Key {
             ))),
             SECRET_BYTES_MIN..=SECRET_BYTES_MAX => {
                 let digest = Sha256::digest(bytes);
-                let short = if bytes.len() <= KEY_BYTES { bytes } else { &digest[..] };
+                let short = if bytes.len() <= KEY_BYTES {
+                    bytes
+                } else {
+                    &digest[..]
+                };
                 let mut key = [0; KEY_BYTES];
                 key[..short.len()].copy_from_slice(short);
                 Ok(Self(Arc::new(key)))
@@ -240,12 +275,23 @@ impl Key {
 
     /// Computes the proof that `side` sends, from the wire bytes of both hello messages.
     pub fn proof(&self, side: Side, caller_hello: &[u8], called_hello: &[u8]) -> [u8; PROOF_BYTES] {
-        self.mac(side, caller_hello, called_hello).finalize().into_bytes().into()
+        self.mac(side, caller_hello, called_hello)
+            .finalize()
+            .into_bytes()
+            .into()
     }
 
     /// Verifies the proof of `side` in constant time.
-    pub fn is_proof(&self, proof: &[u8], side: Side, caller_hello: &[u8], called_hello: &[u8]) -> bool {
-        self.mac(side, caller_hello, called_hello).verify_slice(proof).is_ok()
+    pub fn is_proof(
+        &self,
+        proof: &[u8],
+        side: Side,
+        caller_hello: &[u8],
+        called_hello: &[u8],
+    ) -> bool {
+        self.mac(side, caller_hello, called_hello)
+            .verify_slice(proof)
+            .is_ok()
     }
 
     fn derive(&self, purpose: &str) -> [u8; DERIVED_BYTES] {
@@ -310,7 +356,12 @@ mod tests {
     #[test]
     fn derived_keys_differ_by_purpose_and_secret() {
         let (one, other) = (Secret::new([1; 32]).unwrap(), Secret::new([2; 32]).unwrap());
-        let keys = [one.derive("a"), one.derive("b"), other.derive("a"), Secret::public("a")];
+        let keys = [
+            one.derive("a"),
+            one.derive("b"),
+            other.derive("a"),
+            Secret::public("a"),
+        ];
         assert!((1..keys.len()).all(|at| !keys[..at].contains(&keys[at])));
         assert_eq!(one.derive("a"), one.clone().derive("a"));
     }
@@ -339,18 +390,38 @@ mod tests {
 
     #[test]
     fn secret_length_is_checked_and_debug_is_redacted() {
-        assert!(Secret::new("sesame").unwrap_err().to_string().contains("has 6 bytes, at least 16"));
-        assert!(Secret::new([0; 5_000]).unwrap_err().to_string().contains("at most 4096"));
+        assert!(
+            Secret::new("sesame")
+                .unwrap_err()
+                .to_string()
+                .contains("has 6 bytes, at least 16")
+        );
+        assert!(
+            Secret::new([0; 5_000])
+                .unwrap_err()
+                .to_string()
+                .contains("at most 4096")
+        );
         let shown = format!("{:?} {:?}", Secret::new([65; 32]).unwrap(), secret(65));
         assert_eq!(shown, "Secret(..) Key(..)");
     }
 
     fn keys_of(content: &[u8]) -> Keys {
-        Keys::parse(&SecretFile { bytes: content.to_vec() }).unwrap().0
+        Keys::parse(&SecretFile {
+            bytes: content.to_vec(),
+        })
+        .unwrap()
+        .0
     }
 
     fn accepts(called: &Secret, caller: &[u8]) -> bool {
-        called.verify(&Key::new(caller).unwrap().proof(Side::Caller, b"a", b"b"), b"a", b"b").is_some()
+        called
+            .verify(
+                &Key::new(caller).unwrap().proof(Side::Caller, b"a", b"b"),
+                b"a",
+                b"b",
+            )
+            .is_some()
     }
 
     #[test]
@@ -369,12 +440,26 @@ mod tests {
             (format!("{new}\n"), new, [false, true]),
         ] {
             reload(&content).unwrap();
-            assert_eq!(secret.proving_key(false), Key::new(current.as_bytes()).unwrap());
-            assert_eq!([old, new].map(|caller| accepts(&secret, caller.as_bytes())), accepted);
+            assert_eq!(
+                secret.proving_key(false),
+                Key::new(current.as_bytes()).unwrap()
+            );
+            assert_eq!(
+                [old, new].map(|caller| accepts(&secret, caller.as_bytes())),
+                accepted
+            );
         }
         let error = reload(&format!("{old}\naccept: short")).unwrap_err().0;
-        assert!(error.contains("further secret 1: the shared secret has 5 bytes"), "{error}");
-        assert!(reload(&[old; 9].join("\naccept: ")).unwrap_err().0.contains("at most 7"));
+        assert!(
+            error.contains("further secret 1: the shared secret has 5 bytes"),
+            "{error}"
+        );
+        assert!(
+            reload(&[old; 9].join("\naccept: "))
+                .unwrap_err()
+                .0
+                .contains("at most 7")
+        );
         assert!(accepts(&secret, new.as_bytes()) && !accepts(&secret, old.as_bytes()));
     }
 
@@ -387,7 +472,10 @@ mod tests {
         assert!(accepts(&single, lines.as_bytes()) && !accepts(&single, b"0123456789abcdef"));
         for saved in encodings(&format!("the newest secret\r\naccept: {lines}\r\n")) {
             assert!(accepts(&parsed(&saved), lines.as_bytes()), "{saved:?}");
-            assert!(accepts(&parsed(&saved), saved.trim_ascii()), "earlier versions use the whole file");
+            assert!(
+                accepts(&parsed(&saved), saved.trim_ascii()),
+                "earlier versions use the whole file"
+            );
         }
     }
 
@@ -398,12 +486,21 @@ mod tests {
             assert_eq!(keys_of(&saved).current, expected, "{saved:?}");
         }
         let random = [0xff; 32];
-        assert_eq!(keys_of(&random).current, Key::new(&random).unwrap(), "a binary secret is valid");
+        assert_eq!(
+            keys_of(&random).current,
+            Key::new(&random).unwrap(),
+            "a binary secret is valid"
+        );
         let file = std::env::temp_dir().join(format!("quorate-secret-{}", std::process::id()));
         std::fs::write(&file, "0123456789abcdef\n").unwrap();
         let from_file = Secret::from_file(&file).unwrap();
         std::fs::remove_file(&file).unwrap();
         assert_eq!(from_file.proving_key(false), expected);
-        assert!(Secret::from_file(&file).unwrap_err().to_string().contains("cannot read the shared secret"));
+        assert!(
+            Secret::from_file(&file)
+                .unwrap_err()
+                .to_string()
+                .contains("cannot read the shared secret")
+        );
     }
 }

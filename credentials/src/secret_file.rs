@@ -27,8 +27,9 @@ impl SecretFile {
             Ok(bytes) => Ok(Self { bytes }),
             Err(error) => {
                 let name = printable_path(path);
-                let message =
-                    format!("cannot read {subject} from {name}: {error}; correct its path or its rights");
+                let message = format!(
+                    "cannot read {subject} from {name}: {error}; correct its path or its rights"
+                );
                 Err(io::Error::new(error.kind(), message))
             }
         }
@@ -58,7 +59,11 @@ impl Secrets {
             further.push(secret.trim_ascii().to_vec());
         }
         let mistake = secret_list::suspected_mistake(current);
-        Self { current: current.trim_ascii().to_vec(), further, mistake }
+        Self {
+            current: current.trim_ascii().to_vec(),
+            further,
+            mistake,
+        }
     }
 }
 

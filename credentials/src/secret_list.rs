@@ -34,7 +34,10 @@ pub fn split(content: &[u8]) -> (&[u8], Vec<&[u8]>) {
 /// Returns a warning if `secret`, which is a part that [`split`] has returned, looks like a mistyped list.
 pub fn suspected_mistake(secret: &[u8]) -> Option<&'static str> {
     let secret = secret.trim_ascii();
-    if secret.windows(MARKER.len()).any(|word| word.eq_ignore_ascii_case(MARKER)) {
+    if secret
+        .windows(MARKER.len())
+        .any(|word| word.eq_ignore_ascii_case(MARKER))
+    {
         Some(
             "`accept:` is taken as part of a secret; to add a further secret, put it on a new line after the current secret",
         )
@@ -56,12 +59,18 @@ mod tests {
 
     #[test]
     fn only_marker_at_start_of_later_line_separates() {
-        assert_eq!(split(b"a\r\n  Accept:b\naccept: c"), (&b"a\r\n"[..], vec![&b"b\n"[..], b" c"]));
+        assert_eq!(
+            split(b"a\r\n  Accept:b\naccept: c"),
+            (&b"a\r\n"[..], vec![&b"b\n"[..], b" c"])
+        );
         for single in [&b"a\nb\n"[..], b"accept: a", b"a accept: b"] {
             assert_eq!(split(single), (single, Vec::new()));
             assert!(suspected_mistake(single).is_some());
         }
-        assert_eq!([&b" a\n"[..], b"\xff\n\xff"].map(suspected_mistake), [None; 2]);
+        assert_eq!(
+            [&b" a\n"[..], b"\xff\n\xff"].map(suspected_mistake),
+            [None; 2]
+        );
     }
 
     proptest! {

@@ -58,7 +58,10 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> Socket<S> {
 }
 
 fn boxed(
-    (reader, writer): (impl AsyncRead + Send + Unpin + 'static, impl AsyncWrite + Send + Unpin + 'static),
+    (reader, writer): (
+        impl AsyncRead + Send + Unpin + 'static,
+        impl AsyncWrite + Send + Unpin + 'static,
+    ),
 ) -> (Reader, Writer) {
     (Box::new(reader), Box::new(writer))
 }
@@ -85,7 +88,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Socket<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Socket<S> {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         on_either!(self.get_mut(), stream => Pin::new(stream).poll_write(cx, bytes))
     }
 

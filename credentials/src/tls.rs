@@ -50,7 +50,9 @@ impl Source {
 pub fn read(path: &Path) -> Result<Vec<u8>, TransportError> {
     fs::read(path).map_err(|error| {
         let path = path.display();
-        TransportError(format!("cannot read {path}: {error}; correct its path or its rights"))
+        TransportError(format!(
+            "cannot read {path}: {error}; correct its path or its rights"
+        ))
     })
 }
 
@@ -89,7 +91,11 @@ impl Certificate {
     ///
     /// # Errors
     /// If the certificate or the key has the wrong content.
-    pub fn parse(certificate: &[u8], key: &[u8], whose: &'static str) -> Result<Self, TransportError> {
+    pub fn parse(
+        certificate: &[u8],
+        key: &[u8],
+        whose: &'static str,
+    ) -> Result<Self, TransportError> {
         let chain = pem::certificates(certificate, &format!("{whose} certificate"))?;
         let key = pem::private_key(key, &format!("{whose} private key"))?;
         Ok(Self { chain, key, whose })
@@ -106,7 +112,11 @@ impl Certificate {
 
     fn key_mismatch(&self, error: &Error) -> TransportError {
         let what = format!("{} certificate and private key do not fit", self.whose);
-        error_with_remedy(&what, error, "give the key that the certificate was made for")
+        error_with_remedy(
+            &what,
+            error,
+            "give the key that the certificate was made for",
+        )
     }
 
     /// Builds a server configuration with this certificate, the client verifier `callers`, and the ALPN name `protocol`.
@@ -137,12 +147,15 @@ impl Certificate {
 ///
 /// # Errors
 /// If the input holds no certificate or an invalid certificate.
-pub fn authorities(certificates: &[u8], remedy: &str) -> Result<Arc<RootCertStore>, TransportError> {
+pub fn authorities(
+    certificates: &[u8],
+    remedy: &str,
+) -> Result<Arc<RootCertStore>, TransportError> {
     let mut roots = RootCertStore::empty();
     for root in pem::certificates(certificates, "the authority's certificate")? {
-        roots
-            .add(root)
-            .map_err(|error| error_with_remedy("the authority's certificate is invalid", &error, remedy))?;
+        roots.add(root).map_err(|error| {
+            error_with_remedy("the authority's certificate is invalid", &error, remedy)
+        })?;
     }
     Ok(Arc::new(roots))
 }
@@ -156,9 +169,17 @@ pub fn callers(
     is_optional: bool,
 ) -> Result<Arc<dyn ClientCertVerifier>, TransportError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(authorities, provider());
-    let verifier = if is_optional { verifier.allow_unauthenticated() } else { verifier };
+    let verifier = if is_optional {
+        verifier.allow_unauthenticated()
+    } else {
+        verifier
+    };
     verifier.build().map_err(|error| {
-        error_with_remedy("no certificate can be verified", &error, "give the authority that signs them")
+        error_with_remedy(
+            "no certificate can be verified",
+            &error,
+            "give the authority that signs them",
+        )
     })
 }
 
@@ -174,7 +195,11 @@ pub fn caller(
     let config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])
         .map_err(|error| {
-            error_with_remedy("TLS 1.3 is not available", &error, "build with its default provider")
+            error_with_remedy(
+                "TLS 1.3 is not available",
+                &error,
+                "build with its default provider",
+            )
         })?
         .with_root_certificates(authorities);
     let mut config = match identity {

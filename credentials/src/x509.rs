@@ -40,10 +40,16 @@ const DAY_SECONDS: u64 = 86_400;
 /// Consumes a time in the format `YYMMDDHHMMSSZ` or `YYYYMMDDHHMMSSZ`.
 fn take_time(from: &mut &[u8]) -> Option<LogTime> {
     let (tag, text) = take_der_value(from)?;
-    let digits = text.strip_suffix(b"Z").filter(|digits| digits.iter().all(u8::is_ascii_digit))?;
-    let (pairs, []) = digits.as_chunks() else { return None };
-    let numbers: Vec<_> =
-        pairs.iter().map(|[tens, units]| u64::from((tens - b'0') * 10 + (units - b'0'))).collect();
+    let digits = text
+        .strip_suffix(b"Z")
+        .filter(|digits| digits.iter().all(u8::is_ascii_digit))?;
+    let (pairs, []) = digits.as_chunks() else {
+        return None;
+    };
+    let numbers: Vec<_> = pairs
+        .iter()
+        .map(|[tens, units]| u64::from((tens - b'0') * 10 + (units - b'0')))
+        .collect();
     let (year, &[month, day, hour, minute, second]) = numbers.split_last_chunk()?;
     let year = match (tag, year) {
         (UTC_TIME, [year @ 50..=99]) => 1900 + year,
@@ -56,7 +62,9 @@ fn take_time(from: &mut &[u8]) -> Option<LogTime> {
     }
     let earlier_months = months().take_while(|(it, _)| *it < (year, month));
     let days = earlier_months.map(|(_, days)| days).sum::<u64>() + day.checked_sub(1)?;
-    Some(LogTime((days * DAY_SECONDS + hour * 3600 + minute * 60 + second) * 1000))
+    Some(LogTime(
+        (days * DAY_SECONDS + hour * 3600 + minute * 60 + second) * 1000,
+    ))
 }
 
 /// Formats a time such as `2030-01-31 23:59:59 UTC`.
@@ -65,19 +73,42 @@ pub(crate) fn utc(time: LogTime) -> String {
     let (mut days, mut date) = (seconds / DAY_SECONDS, (0, 0));
     for (month, month_days) in months() {
         date = month;
-        let Some(rest) = days.checked_sub(month_days) else { break };
+        let Some(rest) = days.checked_sub(month_days) else {
+            break;
+        };
         days = rest;
     }
     let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
-    format!("{}-{:02}-{:02} {hour:02}:{minute:02}:{second:02} UTC", date.0, date.1, days + 1)
+    format!(
+        "{}-{:02}-{:02} {hour:02}:{minute:02}:{second:02} UTC",
+        date.0,
+        date.1,
+        days + 1
+    )
 }
 
 /// Returns each year and month from 1970 to 9999, with its number of days.
 fn months() -> impl Iterator<Item = ((u64, u64), u64)> {
     (1970..=9999_u64).flat_map(|year| {
-        let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-        let days = [31, 28 + u64::from(is_leap), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-        (1..).zip(days).map(move |(month, days)| ((year, month), days))
+        let is_leap =
+            year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
+        let days = [
+            31,
+            28 + u64::from(is_leap),
+            31,
+            30,
+            31,
+            30,
+            31,
+            31,
+            30,
+            31,
+            30,
+            31,
+        ];
+        (1..)
+            .zip(days)
+            .map(move |(month, days)| ((year, month), days))
     })
 }
 
@@ -95,8 +126,12 @@ fn take_der_value<'a>(from: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
     let (&[tag, length], mut rest) = from.split_first_chunk()?;
     let mut length = usize::from(length);
     if length > 0x7f {
-        let bytes = rest.split_off(..length - 0x80).filter(|bytes| bytes.len() <= 4)?;
-        length = bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
+        let bytes = rest
+            .split_off(..length - 0x80)
+            .filter(|bytes| bytes.len() <= 4)?;
+        length = bytes
+            .iter()
+            .fold(0, |length, byte| length << 8 | usize::from(*byte));
     }
     let content = rest.split_off(..length)?;
     *from = rest;
@@ -115,7 +150,9 @@ mod tests {
         let name_of = |names: &[&str]| {
             let mut params = CertificateParams::new(["localhost".to_owned()]).unwrap();
             params.distinguished_name = rcgen::DistinguishedName::new();
-            params.distinguished_name.push(DnType::OrganizationName, "x".repeat(200));
+            params
+                .distinguished_name
+                .push(DnType::OrganizationName, "x".repeat(200));
             for name in names {
                 params.distinguished_name.push(DnType::CommonName, *name);
             }

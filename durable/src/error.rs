@@ -18,13 +18,23 @@ pub struct Error {
 
 impl Error {
     pub(crate) fn new(operation: &'static str, path: &Path, cause: io::Error) -> Self {
-        Self { operation, path: path.to_owned(), cause }
+        Self {
+            operation,
+            path: path.to_owned(),
+            cause,
+        }
     }
 }
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}: {}", self.operation, self.path.display(), self.cause)
+        write!(
+            f,
+            "{} {}: {}",
+            self.operation,
+            self.path.display(),
+            self.cause
+        )
     }
 }
 

@@ -53,7 +53,10 @@ pub fn create_directory(path: &Path, access: Access) -> Result<(), Error> {
 }
 
 /// Creates a directory whose parent exists, without a sync.
-#[cfg_attr(not(unix), allow(unused_mut, unused_variables, reason = "only Unix has modes"))]
+#[cfg_attr(
+    not(unix),
+    allow(unused_mut, unused_variables, reason = "only Unix has modes")
+)]
 fn create_level(path: &Path, access: Access) -> Result<(), Error> {
     let mut builder = DirBuilder::new();
     #[cfg(unix)]
@@ -74,13 +77,21 @@ fn create_level(path: &Path, access: Access) -> Result<(), Error> {
 /// The content is first written to `temporary`, which must be in the same directory. A crash may
 /// leave that file behind, and the next call overwrites it.
 #[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has modes"))]
-pub fn replace_file(path: &Path, temporary: &Path, content: &[u8], access: Access) -> Result<(), Error> {
+pub fn replace_file(
+    path: &Path,
+    temporary: &Path,
+    content: &[u8],
+    access: Access,
+) -> Result<(), Error> {
     let mut options = File::options();
     options.write(true).create(true).truncate(true);
     #[cfg(unix)]
     options.mode(access.file_mode());
-    let mut file = options.open(temporary).map_err(|cause| Error::new("cannot create", temporary, cause))?;
-    file.write_all(content).map_err(|cause| Error::new("cannot write", temporary, cause))?;
+    let mut file = options
+        .open(temporary)
+        .map_err(|cause| Error::new("cannot create", temporary, cause))?;
+    file.write_all(content)
+        .map_err(|cause| Error::new("cannot write", temporary, cause))?;
     sync_all(&file).map_err(|cause| Error::new("cannot sync", temporary, cause))?;
     drop(file);
     rename(temporary, path)
@@ -111,7 +122,8 @@ fn sync_parent(path: &Path) -> Result<(), Error> {
 
 /// Returns the parent of `path`, or `None` for the root and for a name in the current directory.
 fn named_parent(path: &Path) -> Option<&Path> {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty())
+    path.parent()
+        .filter(|parent| !parent.as_os_str().is_empty())
 }
 
 #[cfg(test)]
@@ -125,7 +137,12 @@ mod tests {
     /// Creates `directory`, and the file `vote` in it.
     fn save(directory: &Path, content: &[u8], access: Access) -> Result<(), Error> {
         create_directory(directory, access)?;
-        replace_file(&directory.join("vote"), &directory.join("vote.tmp"), content, access)
+        replace_file(
+            &directory.join("vote"),
+            &directory.join("vote.tmp"),
+            content,
+            access,
+        )
     }
 
     #[cfg(target_os = "linux")]
@@ -137,7 +154,9 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn replacement_syncs_content_before_name() {
-        let Some(synced) = strace::synced_paths(|directory| save(directory, b"7", Access::OwnerOnly)) else {
+        let Some(synced) =
+            strace::synced_paths(|directory| save(directory, b"7", Access::OwnerOnly))
+        else {
             return;
         };
         let expected = ["a/x/y/state/vote.tmp", "a/x/y/state/vote", "a/x/y/state"];
@@ -161,7 +180,13 @@ mod tests {
 
         let root = tempfile::tempdir().unwrap();
         save(&root.path().join("a/b"), b"", Access::OwnerOnly).unwrap();
-        let mode = |name| fs::metadata(root.path().join(name)).unwrap().permissions().mode() & 0o777;
+        let mode = |name| {
+            fs::metadata(root.path().join(name))
+                .unwrap()
+                .permissions()
+                .mode()
+                & 0o777
+        };
         assert_eq!(["a", "a/b", "a/b/vote"].map(mode), [0o700, 0o700, 0o600]);
     }
 
@@ -170,7 +195,10 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         let error = create_directory(&file.path().join("below"), Access::Umask).unwrap_err();
         let error = io::Error::from(error);
-        let expected = format!("cannot create the directory {}: not a directory", file.path().display());
+        let expected = format!(
+            "cannot create the directory {}: not a directory",
+            file.path().display()
+        );
         assert_eq!(error.to_string(), expected);
         assert_eq!(error.kind(), ErrorKind::NotADirectory);
     }

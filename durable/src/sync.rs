@@ -37,7 +37,10 @@ pub fn sync_data(file: &File) -> io::Result<()> {
 ///
 /// On macOS, `std` syncs also flush the disk's write cache. Network shares do not support that and
 /// get a plain `fsync`, as in SQLite.
-fn or_plain_fsync(synced: io::Result<()>, plain: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+fn or_plain_fsync(
+    synced: io::Result<()>,
+    plain: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
     match synced {
         Err(error) if cfg!(any(target_vendor = "apple", test)) && is_unsupported(&error) => plain(),
         synced => synced,
@@ -57,8 +60,14 @@ fn plain_fsync(file: &File) -> io::Result<()> {
 /// Returns whether `error` means that the file system does not support the operation.
 #[cfg(unix)]
 fn is_unsupported(error: &io::Error) -> bool {
-    let unsupported_codes =
-        [Errno::INVAL, Errno::BADF, Errno::NOTSUP, Errno::OPNOTSUPP, Errno::NOSYS, Errno::NOTTY];
+    let unsupported_codes = [
+        Errno::INVAL,
+        Errno::BADF,
+        Errno::NOTSUP,
+        Errno::OPNOTSUPP,
+        Errno::NOSYS,
+        Errno::NOTTY,
+    ];
     Errno::from_io_error(error).is_some_and(|error| unsupported_codes.contains(&error))
 }
 
@@ -84,7 +93,8 @@ mod tests {
     fn full_sync_unsupported_falls_back_to_fsync() {
         let failed = |errno: Errno| Err(io::Error::from(errno));
         or_plain_fsync(failed(Errno::NOTSUP), || Ok(())).unwrap();
-        or_plain_fsync(failed(Errno::IO), || Ok(())).expect_err("a failed sync must not be retried");
+        or_plain_fsync(failed(Errno::IO), || Ok(()))
+            .expect_err("a failed sync must not be retried");
         or_plain_fsync(failed(Errno::NOTSUP), || failed(Errno::IO)).unwrap_err();
     }
 }

@@ -40,7 +40,10 @@ fn draw(arguments: &Arguments) -> io::Result<()> {
         println!("{skipped} lines skipped: they are not JSON with a timestamp");
     }
     let count = recording.events().len();
-    recording.entitle(format!("Log lines of {} nodes", recording.nodes().len()), "");
+    recording.entitle(
+        format!("Log lines of {} nodes", recording.nodes().len()),
+        "",
+    );
     fs::write(&arguments.html, recording.page())?;
     println!("{}: {count} events", arguments.html.display());
     Ok(())

@@ -14,13 +14,18 @@ pub(crate) fn micros(text: &str) -> Option<u64> {
     if !in_range || hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    let seconds = days(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second - offset(zone)?;
+    let seconds =
+        days(year, month, day) * 86_400 + hour * 3600 + minute * 60 + second - offset(zone)?;
     let digits: String = fraction.chars().chain("000000".chars()).take(6).collect();
     u64::try_from(seconds * 1_000_000 + digits.parse::<i64>().ok()?).ok()
 }
 
 fn numbers<const N: usize>(text: &str, between: char) -> Option<[i64; N]> {
-    let digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit()).then(|| part.parse().ok())?;
+    let digits = |part: &str| {
+        part.bytes()
+            .all(|byte| byte.is_ascii_digit())
+            .then(|| part.parse().ok())?
+    };
     let numbers: Vec<i64> = text.split(between).map(digits).collect::<Option<_>>()?;
     numbers.try_into().ok()
 }
@@ -35,14 +40,19 @@ fn offset(zone: &str) -> Option<i64> {
         return None;
     }
     let seconds = hours * 3600 + minutes * 60;
-    Some(if zone.starts_with('-') { -seconds } else { seconds })
+    Some(if zone.starts_with('-') {
+        -seconds
+    } else {
+        seconds
+    })
 }
 
 /// Returns the days since 1970-01-01 in the Gregorian calendar. Counts years from March, so that the leap day is the last day of a year.
 const fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + day_of_year - 719_468
+    year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + day_of_year
+        - 719_468
 }
 
 #[cfg(test)]
@@ -52,9 +62,18 @@ mod tests {
     #[test]
     fn micros_parses_valid_and_rejects_invalid_timestamps() {
         assert_eq!(micros("1970-01-01T00:00:00Z"), Some(0));
-        assert_eq!(micros("2000-02-29T23:59:59.999999999Z"), Some(951_868_799_999_999));
-        assert_eq!(micros("2000-03-01T01:30:00.5+01:30"), Some(951_868_800_500_000));
-        assert_eq!(micros("1999-12-31T22:00:00-02:00"), Some(946_684_800_000_000));
+        assert_eq!(
+            micros("2000-02-29T23:59:59.999999999Z"),
+            Some(951_868_799_999_999)
+        );
+        assert_eq!(
+            micros("2000-03-01T01:30:00.5+01:30"),
+            Some(951_868_800_500_000)
+        );
+        assert_eq!(
+            micros("1999-12-31T22:00:00-02:00"),
+            Some(946_684_800_000_000)
+        );
         for wrong in [
             "",
             "T",

@@ -36,7 +36,9 @@ pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
     let (failed, totals) = (AtomicBool::new(false), Mutex::new(Totals::default()));
     let bar = ProgressBar::new(arguments.seeds);
     let style = "{bar:40} {pos} of {len} seeds, {elapsed} gone, {eta} to go";
-    bar.set_style(ProgressStyle::with_template(style).unwrap_or_else(|_| ProgressStyle::default_bar()));
+    bar.set_style(
+        ProgressStyle::with_template(style).unwrap_or_else(|_| ProgressStyle::default_bar()),
+    );
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     thread::scope(|scope| {
         for _ in 0..cores {
@@ -76,7 +78,9 @@ pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
     }
     page::write_first_seed::<E>(arguments);
     if !missing_events.is_empty() {
-        println!("these kinds of event never occurred, so they were not tested: {missing_events:?}");
+        println!(
+            "these kinds of event never occurred, so they were not tested: {missing_events:?}"
+        );
     }
     missing_events.is_empty()
 }
@@ -97,26 +101,38 @@ fn run_seed<E: Engine>(arguments: &Arguments, seed: u64) -> Result<Report, Viola
     if arguments.tell {
         run = run.logging();
     }
-    let report = run.go_with::<E>(options::of::<E>(&plan)).map_err(|failed| failed.0)?;
+    let report = run
+        .go_with::<E>(options::of::<E>(&plan))
+        .map_err(|failed| failed.0)?;
     run.told.iter().for_each(|line| println!("{line}"));
     if arguments.twice {
-        let again = arguments.run(&plan).go_with::<E>(options::of::<E>(&plan)).map_err(|failed| failed.0)?;
+        let again = arguments
+            .run(&plan)
+            .go_with::<E>(options::of::<E>(&plan))
+            .map_err(|failed| failed.0)?;
         if (again.trace, again.steps) != (report.trace, report.steps) {
             let what = format!("{:x} and {:x}", report.trace, again.trace);
-            return Err(Violation { property: "the same seed gives the same run", what });
+            return Err(Violation {
+                property: "the same seed gives the same run",
+                what,
+            });
         }
     }
     Ok(report)
 }
 
 fn add(totals: &Mutex<Totals>, report: &Report, on_files: bool) {
-    let Ok(mut totals) = totals.lock() else { return };
+    let Ok(mut totals) = totals.lock() else {
+        return;
+    };
     totals.seeds += 1;
     totals.on_files += u64::from(on_files);
     totals.steps += report.steps;
     totals.checks += report.checks;
     totals.simulated += report.simulated;
-    totals.led_after_max = totals.led_after_max.max(report.led_after.unwrap_or_default());
+    totals.led_after_max = totals
+        .led_after_max
+        .max(report.led_after.unwrap_or_default());
     let network = report.network;
     let frames = [
         ("frames sent", network.sent),
@@ -127,7 +143,10 @@ fn add(totals: &Mutex<Totals>, report: &Report, on_files: bool) {
         ("frames over the queue", network.overflowed),
         ("frames lost with the link", network.broken),
     ];
-    for (what, count) in frames.into_iter().chain(report.counts.iter().map(|(what, count)| (*what, *count))) {
+    for (what, count) in frames
+        .into_iter()
+        .chain(report.counts.iter().map(|(what, count)| (*what, *count)))
+    {
         *totals.counts.entry(what).or_default() += count;
     }
 }
@@ -145,7 +164,10 @@ fn print<E: Engine>(totals: &Totals, took: Duration) {
         took.as_secs_f64(),
         totals.steps as f64 / took.as_secs_f64(),
     );
-    println!("  once faults stopped, there was a leader after {:?} at most", totals.led_after_max);
+    println!(
+        "  once faults stopped, there was a leader after {:?} at most",
+        totals.led_after_max
+    );
     for (what, count) in &totals.counts {
         println!("  {what:<28} {count:>12}");
     }

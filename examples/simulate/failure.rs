@@ -13,13 +13,26 @@ const RUNS_MAX: u64 = 300;
 const LINES_MAX: usize = 80;
 
 pub(crate) fn report<E: Engine>(arguments: &Arguments, seed: u64, violation: Violation) {
-    println!("seed {seed} on {} violates: {}: {}", E::NAME, violation.property, violation.what);
+    println!(
+        "seed {seed} on {} violates: {}: {}",
+        E::NAME,
+        violation.property,
+        violation.what
+    );
     let plan = arguments.plan(seed);
     println!("  again:   {}", command::<E>(arguments, &plan, &[]));
-    let fails =
-        |plan: Plan| arguments.run(&plan).go_with::<E>(options::of::<E>(&plan)).err().map(|failed| failed.0);
+    let fails = |plan: Plan| {
+        arguments
+            .run(&plan)
+            .go_with::<E>(options::of::<E>(&plan))
+            .err()
+            .map(|failed| failed.0)
+    };
     let shrunk = shrink(plan, violation, RUNS_MAX, fails);
-    println!("  simpler: {}", command::<E>(arguments, &shrunk.plan, &shrunk.without));
+    println!(
+        "  simpler: {}",
+        command::<E>(arguments, &shrunk.plan, &shrunk.without)
+    );
     let (faults, runs) = (shrunk.plan.faults(), shrunk.runs);
     println!(
         "  found in {runs} runs: {} steps, {} nodes, {faults:?}",
@@ -30,8 +43,13 @@ pub(crate) fn report<E: Engine>(arguments: &Arguments, seed: u64, violation: Vio
     let mut run = page::recorded(arguments, arguments.run(&shrunk.plan).logging());
     drop(run.go_with::<E>(options::of::<E>(&shrunk.plan)));
     let from = run.told.len().saturating_sub(LINES_MAX);
-    run.told[from..].iter().for_each(|line| println!("    {line}"));
-    println!("    violated: {}: {}", shrunk.violation.property, shrunk.violation.what);
+    run.told[from..]
+        .iter()
+        .for_each(|line| println!("    {line}"));
+    println!(
+        "    violated: {}: {}",
+        shrunk.violation.property, shrunk.violation.what
+    );
     page::write::<E>(arguments, &shrunk.plan, &shrunk.without, &mut run);
 }
 
@@ -43,12 +61,23 @@ pub(crate) fn command<E: Engine>(arguments: &Arguments, plan: &Plan, without: &[
         plan.seed,
         plan.steps
     );
-    let _ = write!(command, " --{}", if arguments.on_files(plan.seed) { "files" } else { "model" });
+    let _ = write!(
+        command,
+        " --{}",
+        if arguments.on_files(plan.seed) {
+            "files"
+        } else {
+            "model"
+        }
+    );
     if let Some(nodes) = plan.nodes {
         let _ = write!(command, " --nodes {nodes}");
     }
-    let mut without: Vec<&str> =
-        without.iter().copied().chain(arguments.without.iter().map(String::as_str)).collect();
+    let mut without: Vec<&str> = without
+        .iter()
+        .copied()
+        .chain(arguments.without.iter().map(String::as_str))
+        .collect();
     without.dedup();
     if !without.is_empty() {
         let _ = write!(command, " --without {}", without.join(","));

@@ -76,9 +76,17 @@ enum EngineChoice {
 
 impl Arguments {
     fn plan(&self, seed: u64) -> Plan {
-        let mut plan = Plan { seed, steps: self.steps, nodes: self.nodes, faults: None };
+        let mut plan = Plan {
+            seed,
+            steps: self.steps,
+            nodes: self.nodes,
+            faults: None,
+        };
         if self.skip != 0 || !self.without.is_empty() {
-            let mut faults = self.without.iter().fold(plan.faults(), |faults, kind| faults.without(kind));
+            let mut faults = self
+                .without
+                .iter()
+                .fold(plan.faults(), |faults, kind| faults.without(kind));
             faults.skip = self.skip;
             plan.faults = Some(faults);
         }
@@ -114,5 +122,9 @@ fn main() -> ExitCode {
 fn simulate<E: Engine>(arguments: &Arguments) -> ExitCode {
     // A violation has its own report.
     std::panic::set_hook(Box::new(|_| {}));
-    if campaign::run::<E>(arguments) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if campaign::run::<E>(arguments) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }

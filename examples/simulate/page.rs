@@ -10,7 +10,11 @@ use crate::{Arguments, failure, options};
 
 /// Enables recording on `run` if `--html` is given.
 pub(crate) fn recorded(arguments: &Arguments, run: Run) -> Run {
-    if arguments.html.is_some() { run.recording(Recording::default()) } else { run }
+    if arguments.html.is_some() {
+        run.recording(Recording::default())
+    } else {
+        run
+    }
 }
 
 /// Reruns the first seed and writes its page, if `--html` is given. For a campaign without violations.
@@ -24,8 +28,15 @@ pub(crate) fn write_first_seed<E: Engine>(arguments: &Arguments) {
 }
 
 /// Writes the page of a recorded run. Prints the path, or the error.
-pub(crate) fn write<E: Engine>(arguments: &Arguments, plan: &Plan, without: &[&str], run: &mut Run) {
-    let Some((path, mut recording)) = arguments.html.as_ref().zip(run.recorded.take()) else { return };
+pub(crate) fn write<E: Engine>(
+    arguments: &Arguments,
+    plan: &Plan,
+    without: &[&str],
+    run: &mut Run,
+) {
+    let Some((path, mut recording)) = arguments.html.as_ref().zip(run.recorded.take()) else {
+        return;
+    };
     let title = format!("{}, seed {}, {} steps", E::NAME, plan.seed, plan.steps);
     recording.entitle(title, failure::command::<E>(arguments, plan, without));
     match fs::write(path, recording.page()) {

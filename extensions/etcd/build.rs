@@ -4,10 +4,20 @@ use std::error::Error;
 use std::path::Path;
 use std::{env, fs};
 
-const FILES: [&str; 5] = ["etcdserver.proto", "auth.proto", "lock.proto", "election.proto", "health.proto"];
+const FILES: [&str; 5] = [
+    "etcdserver.proto",
+    "auth.proto",
+    "lock.proto",
+    "election.proto",
+    "health.proto",
+];
 /// Messages that contain passwords or tokens. `src/wire.rs` gives them a redacted `Debug` implementation.
-const SECRET: [&str; 4] =
-    ["AuthenticateRequest", "AuthenticateResponse", "AuthUserAddRequest", "AuthUserChangePasswordRequest"];
+const SECRET: [&str; 4] = [
+    "AuthenticateRequest",
+    "AuthenticateResponse",
+    "AuthUserAddRequest",
+    "AuthUserChangePasswordRequest",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");
@@ -22,13 +32,17 @@ fn main() -> Result<(), Box<dyn Error>> {
     // response as a whole (Range, Watch), and wait for the end of the request stream (Put).
     for file in &mut descriptors.file {
         // The structs were released without this field, and programs construct them.
-        file.message_type
-            .iter_mut()
-            .for_each(|message| message.field.retain(|field| field.name() != "hashed_password"));
+        file.message_type.iter_mut().for_each(|message| {
+            message
+                .field
+                .retain(|field| field.name() != "hashed_password")
+        });
         file.service.retain(|service| service.name() != "Watch");
-        file.service
-            .iter_mut()
-            .for_each(|service| service.method.retain(|method| !["Range", "Put"].contains(&method.name())));
+        file.service.iter_mut().for_each(|service| {
+            service
+                .method
+                .retain(|method| !["Range", "Put"].contains(&method.name()))
+        });
     }
     let secret = SECRET.map(|message| format!(".etcdserverpb.{message}"));
     tonic_prost_build::configure()

@@ -19,7 +19,9 @@ impl AnyLog {
     /// Erases the type of `log`. The log of a group is erased already, and is not boxed again.
     pub(crate) fn new(log: impl LogStorage) -> Self {
         let mut log = Some(log);
-        let erased = (&mut log as &mut dyn Any).downcast_mut().and_then(Option::take);
+        let erased = (&mut log as &mut dyn Any)
+            .downcast_mut()
+            .and_then(Option::take);
         erased.unwrap_or_else(|| {
             let log = log.expect("only an erased log is taken");
             Self(Box::new(ErasedLog { log, engine: None }))
@@ -28,7 +30,10 @@ impl AnyLog {
 
     /// Erases the type of a group's log, which then reports the host's `engine` as its engine.
     pub(crate) fn of_group(log: impl LogStorage, engine: EngineName) -> Self {
-        Self(Box::new(ErasedLog { log, engine: Some(engine) }))
+        Self(Box::new(ErasedLog {
+            log,
+            engine: Some(engine),
+        }))
     }
 }
 
@@ -42,19 +47,28 @@ pub(crate) struct AnyReader(Arc<dyn Read>);
 /// A dyn-compatible [`LogReader`], without the `Clone` bound.
 #[async_trait]
 trait Read: Send + Sync {
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
+    async fn read(&self, range: Range<Index>, bytes_max: usize)
+    -> Result<Vec<Entry>, StorageError>;
 }
 
 #[async_trait]
 impl<R: LogReader> Read for ErasedReader<R> {
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn read(
+        &self,
+        range: Range<Index>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
         self.0.read(range, bytes_max).await
     }
 }
 
 #[async_trait]
 impl LogReader for AnyReader {
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn read(
+        &self,
+        range: Range<Index>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
         self.0.read(range, bytes_max).await
     }
 }

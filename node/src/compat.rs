@@ -50,6 +50,7 @@ impl<E: Engine, L: LogStorage> UnsafeRecovery<E, L> {
         loss_accepted_of: StoreId,
         machine: S,
     ) -> Result<S, StartError> {
-        self.unsafe_bootstrap(new_cluster, to, loss_accepted_of, machine).await
+        self.unsafe_bootstrap(new_cluster, to, loss_accepted_of, machine)
+            .await
     }
 }

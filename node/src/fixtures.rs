@@ -1,8 +1,8 @@
 //! Fixtures for the unit tests of several modules.
 
 use consensus_api::{
-    ApplyContext, ClusterName, EngineName, Generation, Identity, Incarnation, Index, Membership, NodeId,
-    Role, StateMachine, StoreId, snapshot_with_serde,
+    ApplyContext, ClusterName, EngineName, Generation, Identity, Incarnation, Index, Membership,
+    NodeId, Role, StateMachine, StoreId, snapshot_with_serde,
 };
 use replica::Status;
 
@@ -21,8 +21,17 @@ impl StateMachine for Idle {
 
 /// Returns the identity of node 1.
 pub(crate) fn identity() -> Identity {
-    let (cluster, engine) = (ClusterName::new("x").expect("a valid name"), EngineName("x"));
-    Identity { cluster, node: NodeId(1), engine, store: StoreId(1), incarnation: Incarnation(1) }
+    let (cluster, engine) = (
+        ClusterName::new("x").expect("a valid name"),
+        EngineName("x"),
+    );
+    Identity {
+        cluster,
+        node: NodeId(1),
+        engine,
+        store: StoreId(1),
+        incarnation: Incarnation(1),
+    }
 }
 
 /// Returns the status of node 1 before it has a leader.

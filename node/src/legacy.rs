@@ -11,15 +11,22 @@ const HOST_STOPPED: &str = "cannot start, because its host has stopped: ";
 impl RegistrationError {
     /// Returns `None` if `error` has another cause.
     pub fn from_start_error(error: &StartError) -> Option<Self> {
-        let StartError::Group { problem, .. } = error else { return None };
+        let StartError::Group { problem, .. } = error else {
+            return None;
+        };
         if let Some(cause) = problem.strip_prefix(HOST_STOPPED) {
             return Some(Self::HostStopped(StopCause::from_text(cause)));
         }
-        [Self::TooManyGroups, Self::InUse].into_iter().find(|candidate| candidate.to_text() == *problem)
+        [Self::TooManyGroups, Self::InUse]
+            .into_iter()
+            .find(|candidate| candidate.to_text() == *problem)
     }
 
     pub(crate) fn to_start_error(&self, group: GroupId) -> StartError {
-        StartError::Group { group, problem: self.to_text() }
+        StartError::Group {
+            group,
+            problem: self.to_text(),
+        }
     }
 
     /// Returns the rest of a sentence that begins with the group.
@@ -30,7 +37,8 @@ impl RegistrationError {
                 "would be one more than the {GROUPS_MAX} groups that a host can have; start it on another host"
             ),
             Self::InUse => {
-                "is in use on this host; await its `shutdown` first, or choose another number".to_owned()
+                "is in use on this host; await its `shutdown` first, or choose another number"
+                    .to_owned()
             }
         }
     }
@@ -60,6 +68,9 @@ mod tests {
             assert_eq!(error.to_string(), text);
             assert_eq!(RegistrationError::from_start_error(&error), Some(cause));
         }
-        assert_eq!(RegistrationError::from_start_error(&StartError::NoRuntime), None);
+        assert_eq!(
+            RegistrationError::from_start_error(&StartError::NoRuntime),
+            None
+        );
     }
 }

@@ -81,8 +81,8 @@ pub use backup::{Utc, format::CheckedReader};
 #[allow(deprecated, reason = "a released name")]
 pub use compat::MemoryLogs;
 pub use disk::{
-    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export, OnDisk,
-    RowDigest,
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskSnapshot, DiskStateMachine, Export,
+    OnDisk, RowDigest,
 };
 pub use handle::Node;
 pub use handle::changes::{Change, ChangeError, Changes};
@@ -101,15 +101,16 @@ pub use metrics::{MetricFamily, MetricSample};
 pub use outbox::{Delivery, Outbox, OutboxQueue};
 #[doc(inline)]
 pub use replica::{
-    AdminRequest, ApplyOn, ClusterVersion, Contact, Health, HealthGauge, LeaderMove, LeaderPlacement, Link,
-    MemberHealth, MemberReport, MoveReason, NodeConfig, PlacementReason, PlacementStatus, Problem, ReadLevel,
-    Removal, SessionAnswer, SnapshotSource, Status, StoreRefusal, Upgrade,
+    AdminRequest, ApplyOn, ClusterVersion, Contact, Health, HealthGauge, LeaderMove,
+    LeaderPlacement, Link, MemberHealth, MemberReport, MoveReason, NodeConfig, PlacementReason,
+    PlacementStatus, Problem, ReadLevel, Removal, SessionAnswer, SnapshotSource, Status,
+    StoreRefusal, Upgrade,
 };
 // The released paths of the items in `low_level`.
 #[doc(hidden)]
 pub use replica::{
-    Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,
-    PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
+    Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame,
+    Outputs, PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
 };
 #[doc(hidden)]
 #[allow(deprecated, reason = "released names")]

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use consensus_api::internal::lock;
-use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent};
+use consensus_api::{
+    Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent,
+};
 
 /// An in-process network that creates a [`LocalTransport`] for each node. Nodes may join, stop and restart.
 #[derive(Clone, Debug, Default)]
@@ -45,7 +47,9 @@ impl LocalNetwork {
 
     /// Reconnects all isolated nodes.
     pub fn heal(&self) {
-        lock(&self.mailboxes).values().for_each(|mailbox| mailbox.is_isolated.store(false, SeqCst));
+        lock(&self.mailboxes)
+            .values()
+            .for_each(|mailbox| mailbox.is_isolated.store(false, SeqCst));
     }
 }
 
@@ -115,7 +119,10 @@ impl LaneQueue {
 impl MailboxState {
     fn next(&mut self) -> Option<TransportEvent> {
         if let Some((peer, reason)) = self.refusals.pop_front() {
-            return Some(TransportEvent::Refused { peer: Some(peer), reason });
+            return Some(TransportEvent::Refused {
+                peer: Some(peer),
+                reason,
+            });
         }
         self.lanes.iter_mut().find_map(LaneQueue::pop)
     }
@@ -130,9 +137,19 @@ impl MailboxState {
 /// Returns the reason why 2 nodes must not exchange frames, if any.
 fn refusal(local: &Identity, peer: &Identity) -> Option<String> {
     let (node, what, peer_value, local_value) = if local.cluster != peer.cluster {
-        (peer.node, "cluster", peer.cluster.to_string(), local.cluster.to_string())
+        (
+            peer.node,
+            "cluster",
+            peer.cluster.to_string(),
+            local.cluster.to_string(),
+        )
     } else if local.engine != peer.engine {
-        (peer.node, "engine", peer.engine.to_string(), local.engine.to_string())
+        (
+            peer.node,
+            "engine",
+            peer.engine.to_string(),
+            local.engine.to_string(),
+        )
     } else {
         return None;
     };
@@ -146,8 +163,13 @@ impl LocalTransport {
     #[cold]
     fn look_up(&mut self, node: NodeId) {
         let found = lock(&self.network.mailboxes).get(&node).cloned();
-        let (Some(mailbox), Some(local)) = (found, self.inbox.owner.get()) else { return };
-        let owner = mailbox.owner.get().filter(|_| !mailbox.is_closed.load(SeqCst));
+        let (Some(mailbox), Some(local)) = (found, self.inbox.owner.get()) else {
+            return;
+        };
+        let owner = mailbox
+            .owner
+            .get()
+            .filter(|_| !mailbox.is_closed.load(SeqCst));
         let refusal = owner.and_then(|owner| refusal(local, owner)).map(Some);
         self.peers.insert(node, Peer { mailbox, refusal });
     }
@@ -156,13 +178,18 @@ impl LocalTransport {
 impl Transport for LocalTransport {
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
         if identity.node != self.node {
-            let problem = format!("this transport was made for node {}, not {}", self.node, identity.node);
+            let problem = format!(
+                "this transport was made for node {}, not {}",
+                self.node, identity.node
+            );
             return Err(TransportError(problem));
         }
         self.inbox.owner.get_or_init(|| identity.clone());
         if let Some(old) = lock(&self.network.mailboxes).insert(self.node, self.inbox.clone()) {
             old.is_closed.store(true, SeqCst);
-            self.inbox.is_isolated.store(old.is_isolated.load(SeqCst), SeqCst);
+            self.inbox
+                .is_isolated
+                .store(old.is_isolated.load(SeqCst), SeqCst);
         }
         Ok(())
     }
@@ -171,7 +198,11 @@ impl Transport for LocalTransport {
         if frame.len() > FRAME_BYTES_MAX {
             return Err(SendError::TooLarge);
         }
-        if self.peers.get(&to).is_none_or(|peer| peer.mailbox.is_closed.load(SeqCst)) {
+        if self
+            .peers
+            .get(&to)
+            .is_none_or(|peer| peer.mailbox.is_closed.load(SeqCst))
+        {
             self.look_up(to);
         }
         let Peer { mailbox, refusal } = self.peers.get_mut(&to).ok_or(SendError::UnknownPeer)?;
@@ -227,12 +258,23 @@ mod tests {
         let cluster = ClusterName::new(cluster).unwrap();
         let (node, engine) = (NodeId(node), EngineName("test"));
         let (store, incarnation) = (StoreId(0), Incarnation(0));
-        transport.attach(&Identity { cluster, node, engine, store, incarnation }).unwrap();
+        transport
+            .attach(&Identity {
+                cluster,
+                node,
+                engine,
+                store,
+                incarnation,
+            })
+            .unwrap();
         transport
     }
 
     fn frame(text: &'static str) -> Frame {
-        Frame { head: Bytes::from_static(text.as_bytes()), body: Bytes::new() }
+        Frame {
+            head: Bytes::from_static(text.as_bytes()),
+            body: Bytes::new(),
+        }
     }
 
     fn arrivals(transport: &mut LocalTransport) -> Vec<Bytes> {
@@ -248,7 +290,12 @@ mod tests {
     fn poll_prefers_control_lane_and_keeps_lane_order() {
         let network = LocalNetwork::new();
         let (mut a, mut b) = (attached(&network, 1, "x"), attached(&network, 2, "x"));
-        for (lane, text) in [(Lane::Data, "1"), (Lane::Bulk, "2"), (Lane::Control, "3"), (Lane::Data, "4")] {
+        for (lane, text) in [
+            (Lane::Data, "1"),
+            (Lane::Bulk, "2"),
+            (Lane::Control, "3"),
+            (Lane::Data, "4"),
+        ] {
             a.send(NodeId(2), lane, frame(text)).unwrap();
         }
         assert_eq!(arrivals(&mut b), ["3", "1", "4", "2"]);
@@ -266,12 +313,21 @@ mod tests {
             panic!("no refusal was reported")
         };
         assert_eq!(peer, Some(NodeId(2)));
-        assert!(reason.contains("cluster y") && reason.contains("cluster x"), "{reason}");
-        assert!(a.poll_arrival(&mut cx).is_pending(), "the rejection was reported twice");
+        assert!(
+            reason.contains("cluster y") && reason.contains("cluster x"),
+            "{reason}"
+        );
+        assert!(
+            a.poll_arrival(&mut cx).is_pending(),
+            "the rejection was reported twice"
+        );
         let mut b = attached(&network, 2, "x");
         a.send(NodeId(2), Lane::Data, frame("2")).unwrap();
         assert_eq!(arrivals(&mut b), ["2"]);
-        assert_eq!(a.send(NodeId(3), Lane::Data, frame("3")), Err(SendError::UnknownPeer));
+        assert_eq!(
+            a.send(NodeId(3), Lane::Data, frame("3")),
+            Err(SendError::UnknownPeer)
+        );
     }
 
     #[test]
@@ -284,6 +340,9 @@ mod tests {
         network.heal();
         a.send(NodeId(2), Lane::Data, frame("3")).unwrap();
         b.send(NodeId(1), Lane::Data, frame("4")).unwrap();
-        assert_eq!((arrivals(&mut a), arrivals(&mut b)), (vec!["4".into()], vec!["3".into()]));
+        assert_eq!(
+            (arrivals(&mut a), arrivals(&mut b)),
+            (vec!["4".into()], vec!["3".into()])
+        );
     }
 }

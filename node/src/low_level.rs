@@ -5,8 +5,8 @@
 
 #[doc(inline)]
 pub use replica::{
-    Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,
-    PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
+    Action, Applier, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame,
+    Outputs, PointInTime, Replica, ReplicaSetup, Reply, Tickets, describe,
 };
 
 // For the simulator of released versions of `quorate-testkit`.

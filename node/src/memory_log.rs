@@ -48,14 +48,20 @@ impl MemoryLog {
     /// Returns an empty log with the ID `store`.
     pub(crate) fn of_store(store: StoreId) -> Self {
         Self {
-            shared: Arc::new(Mutex::new(Contents { store: Some(store), ..Contents::default() })),
+            shared: Arc::new(Mutex::new(Contents {
+                store: Some(store),
+                ..Contents::default()
+            })),
             ..Self::default()
         }
     }
 
     /// Returns a new handle to the same contents, for a restarted node.
     pub(crate) fn reopened(&self) -> Self {
-        Self { shared: self.shared.clone(), ..Self::default() }
+        Self {
+            shared: self.shared.clone(),
+            ..Self::default()
+        }
     }
 }
 
@@ -64,9 +70,14 @@ impl LogStorage for MemoryLog {
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         let mut contents = lock(&self.shared);
-        let new_store = StoreId(u128::from(identity.incarnation.0) << 64 | u128::from(identity.node.0));
+        let new_store =
+            StoreId(u128::from(identity.incarnation.0) << 64 | u128::from(identity.node.0));
         let store = *contents.store.get_or_insert(new_store);
-        Ok(Recovered { store, outline: contents.summary.clone(), ..Recovered::default() })
+        Ok(Recovered {
+            store,
+            outline: contents.summary.clone(),
+            ..Recovered::default()
+        })
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
@@ -111,10 +122,17 @@ impl Contents {
     }
 
     fn put(&mut self, entry: Entry) {
-        if self.entries.back().is_none_or(|last| last.index < entry.index) {
+        if self
+            .entries
+            .back()
+            .is_none_or(|last| last.index < entry.index)
+        {
             return self.entries.push_back(entry);
         }
-        match self.entries.binary_search_by_key(&entry.index, |stored| stored.index) {
+        match self
+            .entries
+            .binary_search_by_key(&entry.index, |stored| stored.index)
+        {
             Ok(at) => self.entries[at] = entry,
             Err(at) => self.entries.insert(at, entry),
         }
@@ -131,7 +149,11 @@ pub struct MemoryReader(Arc<Mutex<Contents>>);
 
 #[async_trait]
 impl LogReader for MemoryReader {
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn read(
+        &self,
+        range: Range<Index>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
         let contents = lock(&self.0);
         let mut bytes = 0;
         let fits = |entry: &&Entry| {
@@ -139,7 +161,12 @@ impl LogReader for MemoryReader {
             bytes += entry.record_len();
             entry.index < range.end && (first || bytes <= bytes_max)
         };
-        Ok(contents.entries.range(contents.count_before(range.start)..).take_while(fits).cloned().collect())
+        Ok(contents
+            .entries
+            .range(contents.count_before(range.start)..)
+            .take_while(fits)
+            .cloned()
+            .collect())
     }
 }
 
@@ -181,9 +208,16 @@ impl SnapshotWriter for MemorySnapshotWriter {
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        let snapshot = MemorySnapshot { mark: self.mark, bytes: self.bytes.freeze() };
+        let snapshot = MemorySnapshot {
+            mark: self.mark,
+            bytes: self.bytes.freeze(),
+        };
         let mut contents = lock(&self.shared);
-        if contents.snapshot.as_ref().is_none_or(|old| old.mark.index <= snapshot.mark.index) {
+        if contents
+            .snapshot
+            .as_ref()
+            .is_none_or(|old| old.mark.index <= snapshot.mark.index)
+        {
             contents.snapshot = Some(Arc::new(snapshot));
         }
         Ok(())

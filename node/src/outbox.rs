@@ -69,7 +69,10 @@ pub struct OutboxQueue<E> {
 
 impl<E> Default for OutboxQueue<E> {
     fn default() -> Self {
-        Self { removed: 0, events: VecDeque::new() }
+        Self {
+            removed: 0,
+            events: VecDeque::new(),
+        }
     }
 }
 
@@ -94,12 +97,17 @@ impl<E> OutboxQueue<E> {
     where
         E: Clone,
     {
-        (self.removed + 1..).zip(self.events.iter().cloned()).take(count_max).collect()
+        (self.removed + 1..)
+            .zip(self.events.iter().cloned())
+            .take(count_max)
+            .collect()
     }
 
     /// Removes all events up to and including `sequence`. Call it for the command of [`Outbox::acknowledge`].
     pub fn remove_upto(&mut self, sequence: u64) {
-        let count = sequence.saturating_sub(self.removed).min(self.events.len() as u64);
+        let count = sequence
+            .saturating_sub(self.removed)
+            .min(self.events.len() as u64);
         self.events.drain(..count as usize);
         self.removed += count;
     }
@@ -123,22 +131,35 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     ///
     /// If `deliver` fails, the same event is retried with a backoff of up to 10 s, and later events wait. Give `deliver` a timeout. Its future
     /// is dropped if this member stops being the deliverer. This future keeps the node alive, like any handle.
-    pub async fn deliver_outbox<F, E>(&self, mut deliver: impl FnMut(Delivery<S::Event>) -> F) -> Error
+    pub async fn deliver_outbox<F, E>(
+        &self,
+        mut deliver: impl FnMut(Delivery<S::Event>) -> F,
+    ) -> Error
     where
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
         let (mut status, mut progress) = (self.watch(), Progress::default());
         loop {
-            let elected = status.wait_for(|status| rank(status).is_some() || status.stopped.is_some()).await;
+            let elected = status
+                .wait_for(|status| rank(status).is_some() || status.stopped.is_some())
+                .await;
             let Some(own_rank) = elected.ok().and_then(|status| rank(&status)) else {
                 return self.shared().stopped();
             };
-            let has_changed = async { drop(status.wait_for(|status| rank(status) != Some(own_rank)).await) };
+            let has_changed = async {
+                drop(
+                    status
+                        .wait_for(|status| rank(status) != Some(own_rank))
+                        .await,
+                )
+            };
             progress.token = None;
-            if let Either::Right((error, _)) =
-                select(pin!(has_changed), pin!(self.deliver_at_rank(own_rank, &mut progress, &mut deliver)))
-                    .await
+            if let Either::Right((error, _)) = select(
+                pin!(has_changed),
+                pin!(self.deliver_at_rank(own_rank, &mut progress, &mut deliver)),
+            )
+            .await
             {
                 return error;
             }
@@ -163,7 +184,9 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
             let applied = self.shared().status.read(|status| status.applied);
             let result = match (self.oldest_event().await, self.cluster_id()) {
                 (Ok(Some(oldest)), Some(cluster)) => {
-                    self.shared().sleep(timing.election_timeout_max.saturating_mul(rank)).await;
+                    self.shared()
+                        .sleep(timing.election_timeout_max.saturating_mul(rank))
+                        .await;
                     if rank > 0 && self.oldest_event().await != Ok(Some(oldest)) {
                         progress.token = None;
                         continue;
@@ -212,14 +235,21 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     {
         let token = match progress.token {
             Some(token) => token,
-            None => *progress.token.insert(self.acknowledge(progress.delivered).await?),
+            None => *progress
+                .token
+                .insert(self.acknowledge(progress.delivered).await?),
         };
         // Other members see progress only in acknowledgements, and take over without any.
         let acknowledge_at = self.shared().now() + self.shared().timing.election_timeout_max / 4;
         for (sequence, event) in self.pending(EVENTS_MAX).await? {
             let idempotency_key = format!("{cluster}-{sequence}");
-            let delivered =
-                deliver(Delivery { event, sequence, idempotency_key, fencing_token: token.0 }).await;
+            let delivered = deliver(Delivery {
+                event,
+                sequence,
+                idempotency_key,
+                fencing_token: token.0,
+            })
+            .await;
             delivered.map_err(|error| format!("event {sequence}: {error}"))?;
             progress.delivered = sequence;
             if self.shared().now() >= acknowledge_at {
@@ -238,30 +268,45 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
     /// Commits the removal of the events up to `sequence`, and returns the index of that entry.
     async fn acknowledge(&self, sequence: u64) -> Result<Index, String> {
         let written = self.propose_indexed(S::acknowledge(sequence)).await;
-        written.map(|(index, _)| index).map_err(|error| error.to_string())
+        written
+            .map(|(index, _)| index)
+            .map_err(|error| error.to_string())
     }
 
     async fn pending(&self, count_max: usize) -> Result<Vec<(u64, S::Event)>, String> {
         let read = move |state: &S| state.pending(count_max).map_err(|error| error.to_string());
-        self.read_at(ReadLevel::AtLeast(Index::ZERO), read).await.map_err(|error| error.to_string())?
+        self.read_at(ReadLevel::AtLeast(Index::ZERO), read)
+            .await
+            .map_err(|error| error.to_string())?
     }
 
     /// Returns the sequence number of the oldest event.
     async fn oldest_event(&self) -> Result<Option<u64>, String> {
-        Ok(self.pending(1).await?.first().map(|(sequence, _)| *sequence))
+        Ok(self
+            .pending(1)
+            .await?
+            .first()
+            .map(|(sequence, _)| *sequence))
     }
 }
 
 /// Returns the number of members that deliver in preference to this member. Returns `None` if this member does not deliver.
 fn rank(status: &Status) -> Option<u32> {
     let is_disconnected = |voter| {
-        status.connections.iter().any(|peer| peer.peer == voter && peer.reach != ConnectionState::Open)
+        status
+            .connections
+            .iter()
+            .any(|peer| peer.peer == voter && peer.reach != ConnectionState::Open)
     };
     match status.role {
         _ if status.stopped.is_some() => None,
         Role::Leader => Some(0),
         Role::Peer if status.membership.is_voter(status.node) => {
-            let before = status.membership.voters().iter().filter(|voter| **voter < status.node);
+            let before = status
+                .membership
+                .voters()
+                .iter()
+                .filter(|voter| **voter < status.node);
             Some(before.filter(|voter| !is_disconnected(**voter)).count() as u32)
         }
         _ => None,

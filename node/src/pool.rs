@@ -58,7 +58,13 @@ struct State {
 
 impl Pool {
     pub(crate) fn new(name: &'static str, threads_max: usize, runtime: Handle) -> Arc<Self> {
-        Arc::new(Self { name, threads_max, runtime, state: Mutex::default(), job_queued: Condvar::new() })
+        Arc::new(Self {
+            name,
+            threads_max,
+            runtime,
+            state: Mutex::default(),
+            job_queued: Condvar::new(),
+        })
     }
 
     /// Queues a job. It runs in the runtime's context and in the current tracing span.
@@ -87,14 +93,17 @@ impl Pool {
         let (sender, receiver) = oneshot::channel();
         // The caller may have stopped waiting.
         self.run(move || drop(sender.send(caught(job))));
-        receiver.await.unwrap_or_else(|error| Err(error.to_string()))
+        receiver
+            .await
+            .unwrap_or_else(|error| Err(error.to_string()))
     }
 
     /// Adds a thread if no queued job has started since the last call, so that a blocked state machine does not stall the others. Call it
     /// periodically.
     pub(crate) fn add_thread_if_stuck(self: &Arc<Self>) {
         let mut state = lock(&self.state);
-        if state.is_stuck && state.idle == 0 && state.threads < self.threads_max + EXTRA_THREADS_MAX {
+        if state.is_stuck && state.idle == 0 && state.threads < self.threads_max + EXTRA_THREADS_MAX
+        {
             self.add_thread(&mut state);
         }
         state.is_stuck = !state.jobs.is_empty();
@@ -109,7 +118,9 @@ impl Pool {
     /// Spawns a thread. If that fails, the next job or [`add_thread_if_stuck`](Self::add_thread_if_stuck) tries again.
     fn add_thread(self: &Arc<Self>, state: &mut State) {
         let pool = self.clone();
-        let started = thread::Builder::new().name(self.name.to_owned()).spawn(move || pool.serve());
+        let started = thread::Builder::new()
+            .name(self.name.to_owned())
+            .spawn(move || pool.serve());
         state.threads += usize::from(started.is_ok());
     }
 
@@ -149,7 +160,9 @@ mod tests {
 
     #[test]
     fn blocked_jobs_cause_extra_thread() {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
         let pool = Pool::new("test", 1, runtime.handle().clone());
         let ((release, hung), (done, finished)) = (channel::<()>(), channel());
         let began = done.clone();
@@ -160,7 +173,11 @@ mod tests {
         assert_eq!(finished.recv(), Ok("hangs"));
         pool.run(move || done.send("other").unwrap());
         pool.add_thread_if_stuck();
-        assert_eq!(lock(&pool.state).threads, 1, "the first check only marks the pool as stuck");
+        assert_eq!(
+            lock(&pool.state).threads,
+            1,
+            "the first check only marks the pool as stuck"
+        );
         pool.add_thread_if_stuck();
         assert_eq!(finished.recv(), Ok("other"));
         drop(release);

@@ -19,7 +19,10 @@ pub(crate) struct Region {
 
 impl Region {
     pub(crate) fn of<T: ?Sized>(value: &T) -> Self {
-        Self { start: ptr::from_ref(value).addr(), bytes: size_of_val(value) }
+        Self {
+            start: ptr::from_ref(value).addr(),
+            bytes: size_of_val(value),
+        }
     }
 
     /// Starts loading the region, and does not wait for it.

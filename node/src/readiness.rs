@@ -40,8 +40,15 @@ impl Default for Readiness {
 
 impl Readiness {
     fn of(task: &Waker) -> Self {
-        let flag = Arc::new(WakeFlag { is_set: AtomicBool::new(false), task: task.clone() });
-        Self { waker: flag.clone().into(), flag, may_have_more: true }
+        let flag = Arc::new(WakeFlag {
+            is_set: AtomicBool::new(false),
+            task: task.clone(),
+        });
+        Self {
+            waker: flag.clone().into(),
+            flag,
+            may_have_more: true,
+        }
     }
 
     /// Makes the source wake `task`. If the task has changed, the next poll registers the new waker.
@@ -95,7 +102,11 @@ mod tests {
         sender.unbounded_send('a').unwrap();
         assert_eq!(poll_source(&mut readiness), (Poll::Ready(Some('a')), 1));
         assert_eq!(poll_source(&mut readiness), (Poll::Pending, 2));
-        assert_eq!(poll_source(&mut readiness), (Poll::Pending, 2), "the source has not woken the task");
+        assert_eq!(
+            poll_source(&mut readiness),
+            (Poll::Pending, 2),
+            "the source has not woken the task"
+        );
         sender.unbounded_send('b').unwrap();
         assert_eq!(poll_source(&mut readiness), (Poll::Ready(Some('b')), 3));
         assert_eq!(poll_source(&mut readiness), (Poll::Pending, 4));
@@ -166,13 +177,25 @@ mod tests {
     #[test]
     fn source_after_task_change_wakes_new_task() {
         let (sender, mut source) = unbounded::<()>();
-        let (mut readiness, tasks) = (Readiness::default(), [(); 2].map(|()| Arc::<WokenFlag>::default()));
+        let (mut readiness, tasks) = (
+            Readiness::default(),
+            [(); 2].map(|()| Arc::<WokenFlag>::default()),
+        );
         for task in &tasks {
             readiness.set_waker(&task.clone().into());
-            assert_eq!(readiness.poll(|cx| source.poll_next_unpin(cx)), Poll::Pending);
+            assert_eq!(
+                readiness.poll(|cx| source.poll_next_unpin(cx)),
+                Poll::Pending
+            );
         }
         sender.unbounded_send(()).unwrap();
-        assert_eq!(tasks.map(|task| task.0.load(Ordering::Relaxed)), [false, true]);
-        assert_eq!(readiness.poll(|cx| source.poll_next_unpin(cx)), Poll::Ready(Some(())));
+        assert_eq!(
+            tasks.map(|task| task.0.load(Ordering::Relaxed)),
+            [false, true]
+        );
+        assert_eq!(
+            readiness.poll(|cx| source.poll_next_unpin(cx)),
+            Poll::Ready(Some(()))
+        );
     }
 }

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::future::ready;
 use std::task::Context;
 
-use consensus_api::{GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError, StoreId};
+use consensus_api::{
+    GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError, StoreId,
+};
 
 use crate::memory_log::MemoryLog;
 
@@ -27,8 +29,12 @@ impl GroupStorage for SharedMemoryLog {
     type Log = MemoryLog;
 
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
-        self.store = StoreId(u128::from(identity.incarnation.0) << 64 | u128::from(identity.node.0));
-        Ok(RecoveredGroups { store: self.store, ..RecoveredGroups::default() })
+        self.store =
+            StoreId(u128::from(identity.incarnation.0) << 64 | u128::from(identity.node.0));
+        Ok(RecoveredGroups {
+            store: self.store,
+            ..RecoveredGroups::default()
+        })
     }
 
     fn groups(&self) -> Vec<GroupId> {
@@ -38,7 +44,11 @@ impl GroupStorage for SharedMemoryLog {
     fn log(&mut self, group: GroupId) -> Result<MemoryLog, StorageError> {
         let log = self.logs.entry(group).or_insert_with(|| {
             self.created += 1;
-            let number = if group == GroupId::ZERO { 0 } else { self.created };
+            let number = if group == GroupId::ZERO {
+                0
+            } else {
+                self.created
+            };
             MemoryLog::of_store(StoreId(self.store.0 ^ u128::from(number)))
         });
         Ok(log.reopened())

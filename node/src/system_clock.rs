@@ -58,7 +58,9 @@ mod boot_clock {
 impl SystemClock {
     /// Returns a clock whose monotonic time starts at 0 now.
     pub fn new() -> Self {
-        Self { origin: BootTime::now() }
+        Self {
+            origin: BootTime::now(),
+        }
     }
 }
 
@@ -74,12 +76,17 @@ impl Clock for SystemClock {
     }
 
     fn wall(&self) -> LogTime {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         LogTime(u64::try_from(since.as_millis()).unwrap_or(u64::MAX))
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(SystemTimer { origin: self.origin, sleep: None })
+        Box::new(SystemTimer {
+            origin: self.origin,
+            sleep: None,
+        })
     }
 }
 
@@ -107,7 +114,9 @@ impl Timer for SystemTimer {
             }
             None => self.sleep = Some((deadline, Box::pin(tokio::time::sleep_until(at())))),
         }
-        let Some((_, sleep)) = &mut self.sleep else { return Poll::Pending };
+        let Some((_, sleep)) = &mut self.sleep else {
+            return Poll::Pending;
+        };
         let result = sleep.as_mut().poll(cx);
         if result.is_ready() {
             // A timer that has fired would stay ready, so the next call sets a new one.
@@ -131,7 +140,10 @@ mod tests {
         };
         let (before, now, after) = (uptime(), BootTime::now().0, uptime());
         let hundredth = Duration::from_millis(10);
-        assert!(before <= now + hundredth && now <= after + hundredth, "{before:?} {now:?} {after:?}");
+        assert!(
+            before <= now + hundredth && now <= after + hundredth,
+            "{before:?} {now:?} {after:?}"
+        );
     }
 
     /// On a machine that never slept, any monotonic clock passes the uptime test. So run that test in a time namespace with a boot time
@@ -139,7 +151,9 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn clock_with_boot_time_offset_counts_sleep() {
-        let probe = std::process::Command::new("unshare").args(["--time", "true"]).status();
+        let probe = std::process::Command::new("unshare")
+            .args(["--time", "true"])
+            .status();
         if !probe.is_ok_and(|status| status.success()) {
             eprintln!("skipped: no time namespace can be made here");
             return;
@@ -153,6 +167,9 @@ mod tests {
             .output()
             .unwrap();
         let stdout = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success() && stdout.contains("1 passed"), "{stdout}");
+        assert!(
+            output.status.success() && stdout.contains("1 passed"),
+            "{stdout}"
+        );
     }
 }

@@ -18,7 +18,12 @@ pub(crate) struct DriverTimer {
 
 impl DriverTimer {
     pub(crate) fn new(timer: Box<dyn Timer>) -> Self {
-        Self { timer, source: Readiness::default(), requested: Time::MAX, armed: Time::MAX }
+        Self {
+            timer,
+            source: Readiness::default(),
+            requested: Time::MAX,
+            armed: Time::MAX,
+        }
     }
 
     /// Makes the timer wake `task`.
@@ -37,7 +42,10 @@ impl DriverTimer {
             self.armed = self.requested;
             self.source.force_poll();
         }
-        let has_fired = self.source.poll(|cx| self.timer.poll_until(cx, self.requested)).is_ready();
+        let has_fired = self
+            .source
+            .poll(|cx| self.timer.poll_until(cx, self.requested))
+            .is_ready();
         if has_fired {
             self.requested = Time::MAX;
         }

@@ -38,7 +38,12 @@ impl Acceptor {
             None => (Generation::ZERO, configured),
         };
         let promised = written.max(accepted_max);
-        Some(Self { promised, quorum_config, unsynced: None, round_seen: promised.round })
+        Some(Self {
+            promised,
+            quorum_config,
+            unsynced: None,
+            round_seen: promised.round,
+        })
     }
 
     pub(crate) const fn quorum_config(&self) -> QuorumConfig {
@@ -96,7 +101,9 @@ impl Acceptor {
 
     /// Returns a ballot for this member, `node`, above all observed ballots. Returns `None` on overflow, which only corruption can cause.
     pub(crate) fn next_ballot(&self, node: NodeId) -> Option<Generation> {
-        self.round_seen.checked_add(1).map(|round| Generation::new(round, node))
+        self.round_seen
+            .checked_add(1)
+            .map(|round| Generation::new(round, node))
     }
 
     /// Handles a rejection by a member that has promised the ballot `promised`.
@@ -128,5 +135,9 @@ impl Acceptor {
 /// Decodes the hard state into the promised ballot and the quorum configuration.
 fn decode(bytes: &Bytes) -> Option<(Generation, QuorumConfig)> {
     let (version, promise) = (bytes.first()?, bytes.slice(1..));
-    if *version == VERSION { Wire::take_all(promise).ok() } else { None }
+    if *version == VERSION {
+        Wire::take_all(promise).ok()
+    } else {
+        None
+    }
 }

@@ -22,7 +22,11 @@ pub(crate) struct BallotBackoff {
 impl BallotBackoff {
     /// Creates a backoff whose initial estimate is a few round trips on a local network, for which `retry_after` is the usual timeout.
     pub(crate) fn new(retry_after: Duration, latency_max: Duration) -> Self {
-        Self { retry_after, latency_max: latency_max.max(retry_after / 2), latency: retry_after / 32 }
+        Self {
+            retry_after,
+            latency_max: latency_max.max(retry_after / 2),
+            latency: retry_after / 32,
+        }
     }
 
     /// Updates the estimate with the time from the start of this member's ballot until the ballot was given up.
@@ -32,7 +36,10 @@ impl BallotBackoff {
     /// The estimate then decays, so that a single slow write does not delay the other members for long.
     pub(crate) fn record_latency(&mut self, elapsed: Duration) {
         let (latency_min, decayed) = (self.retry_after / 512, self.latency / 16 * 15);
-        self.latency = elapsed.max(decayed).max(latency_min).min(self.bound_by(self.latency));
+        self.latency = elapsed
+            .max(decayed)
+            .max(latency_min)
+            .min(self.bound_by(self.latency));
     }
 
     /// Updates the estimate with the time that a ballot of this member needed to get a value chosen.
@@ -43,7 +50,9 @@ impl BallotBackoff {
 
     /// Returns the highest estimate that `sample` justifies.
     fn bound_by(&self, sample: Duration) -> Duration {
-        sample.saturating_mul(2).clamp(self.retry_after / 2, self.latency_max)
+        sample
+            .saturating_mul(2)
+            .clamp(self.retry_after / 2, self.latency_max)
     }
 
     /// Returns the interval after which a message without a response is retransmitted.
@@ -59,10 +68,21 @@ impl BallotBackoff {
         node: NodeId,
         prng: &mut Prng,
     ) -> Duration {
-        let position = |node| membership.members().position(|member| member == node).unwrap_or_default();
+        let position = |node| {
+            membership
+                .members()
+                .position(|member| member == node)
+                .unwrap_or_default()
+        };
         let members = membership.members().count();
-        let ahead = (position(node) + members).saturating_sub(position(owner) + 1).checked_rem(members);
-        let periods = u32::try_from(ahead.unwrap_or_default()).unwrap_or(u32::MAX).saturating_add(2);
-        self.latency.saturating_mul(periods).saturating_add(prng.between(Duration::ZERO, self.latency / 2))
+        let ahead = (position(node) + members)
+            .saturating_sub(position(owner) + 1)
+            .checked_rem(members);
+        let periods = u32::try_from(ahead.unwrap_or_default())
+            .unwrap_or(u32::MAX)
+            .saturating_add(2);
+        self.latency
+            .saturating_mul(periods)
+            .saturating_add(prng.between(Duration::ZERO, self.latency / 2))
     }
 }

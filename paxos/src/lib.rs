@@ -159,7 +159,11 @@
 //! | `compat` | deprecated names |
 
 // This crate is pure: `clippy.toml` lists what it must not use.
-#![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]
+#![deny(
+    clippy::disallowed_macros,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
 
 mod acceptor;
 mod ballot_backoff;

@@ -29,7 +29,9 @@ impl Ballots for TrackedLog {
         if slot > self.last() {
             return None; // the common case: a new slot
         }
-        self.run_from(slot).filter(|run| run.first <= slot).map(|run| run.generation)
+        self.run_from(slot)
+            .filter(|run| run.first <= slot)
+            .map(|run| run.generation)
     }
 
     fn run_from(&self, from: Index) -> Option<Run> {
@@ -37,13 +39,18 @@ impl Ballots for TrackedLog {
     }
 
     fn range_at_ballot(&self, from: Index, ballot: Generation) -> Option<(Index, Index)> {
-        let run = runs_from(self, from).iter().find(|run| run.generation == ballot)?;
+        let run = runs_from(self, from)
+            .iter()
+            .find(|run| run.generation == ballot)?;
         Some((run.first.max(from), run.last))
     }
 
     fn holds(&self, first: Index, last: Index, least: Generation) -> bool {
         let mut reached = self.compacted().max(first.prev());
-        for run in runs_from(self, reached.next()).iter().take_while(|run| run.first <= last) {
+        for run in runs_from(self, reached.next())
+            .iter()
+            .take_while(|run| run.first <= last)
+        {
             if run.first > reached.next() || run.generation < least {
                 break;
             }
@@ -54,9 +61,13 @@ impl Ballots for TrackedLog {
 
     #[inline]
     fn put<M>(&mut self, now: Time, entry: Entry, effects: &mut Effects<M>) -> WriteSeq {
-        assert!(entry.index > self.compacted(), "compacted entries stay compacted");
         assert!(
-            self.ballot_at(entry.index).is_none_or(|old| old < entry.generation),
+            entry.index > self.compacted(),
+            "compacted entries stay compacted"
+        );
+        assert!(
+            self.ballot_at(entry.index)
+                .is_none_or(|old| old < entry.generation),
             "the ballot of a slot only grows"
         );
         self.write(now, Op::Put(entry), effects)
@@ -74,14 +85,22 @@ fn runs_from(log: &TrackedLog, from: Index) -> &[Run] {
 
 /// Returns true if a correct member could have sent `entries`: the indices are valid and consecutive, and all memberships decode.
 pub(crate) fn is_well_formed(entries: &[Entry]) -> bool {
-    let in_order = entries.windows(2).all(|pair| pair[0].index.0.checked_add(1) == Some(pair[1].index.0));
-    let readable =
-        |entry: &Entry| entry.kind != EntryKind::Membership || Membership::decode(&entry.body).is_ok();
-    let within = entries.iter().all(|entry| entry.index > Index::ZERO && entry.index.0 < u64::MAX);
+    let in_order = entries
+        .windows(2)
+        .all(|pair| pair[0].index.0.checked_add(1) == Some(pair[1].index.0));
+    let readable = |entry: &Entry| {
+        entry.kind != EntryKind::Membership || Membership::decode(&entry.body).is_ok()
+    };
+    let within = entries
+        .iter()
+        .all(|entry| entry.index > Index::ZERO && entry.index.0 < u64::MAX);
     in_order && within && entries.iter().all(readable)
 }
 
 /// Returns true if a correct member could have sent `entries` as chosen at `ballot`, with the commit index `commit`.
 pub(crate) fn are_chosen(entries: &[Entry], ballot: Generation, commit: Index) -> bool {
-    is_well_formed(entries) && entries.iter().all(|entry| entry.generation == ballot && entry.index <= commit)
+    is_well_formed(entries)
+        && entries
+            .iter()
+            .all(|entry| entry.generation == ballot && entry.index <= commit)
 }

@@ -33,11 +33,16 @@ impl Quorums {
         let size = |option, given: Option<usize>| {
             let size = |given| {
                 let size = u16::try_from(given).ok().and_then(NonZeroU16::new);
-                size.ok_or_else(|| OptionError::new(option, format!("is {given}; it may be 1 to 65_535")))
+                size.ok_or_else(|| {
+                    OptionError::new(option, format!("is {given}; it may be 1 to 65_535"))
+                })
             };
             given.map(size).transpose()
         };
-        Ok(Self { phase_1: size("phase_1_quorum", phase_1)?, phase_2: size("phase_2_quorum", phase_2)? })
+        Ok(Self {
+            phase_1: size("phase_1_quorum", phase_1)?,
+            phase_2: size("phase_2_quorum", phase_2)?,
+        })
     }
 
     /// Checks that quorums of the two phases always intersect among the voters of `membership`.
@@ -58,13 +63,18 @@ impl Quorums {
 
     /// Returns the quorum size of `phase` among `members` voters.
     pub(crate) fn size(self, phase: Phase, members: usize) -> usize {
-        let size = if phase == Phase::One { self.phase_1 } else { self.phase_2 };
+        let size = if phase == Phase::One {
+            self.phase_1
+        } else {
+            self.phase_2
+        };
         size.map_or(quorum::majority(members), |size| size.get().into())
     }
 
     /// Returns the larger quorum size of the 2 phases among `members` voters.
     pub(crate) fn largest(self, members: usize) -> usize {
-        self.size(Phase::One, members).max(self.size(Phase::Two, members))
+        self.size(Phase::One, members)
+            .max(self.size(Phase::Two, members))
     }
 
     /// Returns the largest value that a quorum has reached. If the membership has outgoing voters, as in a log of a later version, a majority
@@ -84,7 +94,11 @@ impl Quorums {
         if !membership.is_joint() {
             return Some(incoming);
         }
-        Some(incoming.min(quorum::majority_reached(membership.outgoing(), scratch, reached)?))
+        Some(incoming.min(quorum::majority_reached(
+            membership.outgoing(),
+            scratch,
+            reached,
+        )?))
     }
 
     /// Returns true if `holds` is true for a quorum.
@@ -113,14 +127,24 @@ impl Wire for Quorums {
     #[inline]
     fn take(from: &mut Bytes) -> Result<Self, MessageError> {
         let mut size = || from.try_get_u16_le().map(NonZeroU16::new);
-        Ok(Self { phase_1: size()?, phase_2: size()? })
+        Ok(Self {
+            phase_1: size()?,
+            phase_2: size()?,
+        })
     }
 }
 
 /// Formats the sizes as named configuration options.
 impl fmt::Display for Quorums {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let size = |size: Option<NonZeroU16>| size.map_or("a majority".to_owned(), |size| size.to_string());
-        write!(out, "phase_1_quorum = {}, phase_2_quorum = {}", size(self.phase_1), size(self.phase_2))
+        let size = |size: Option<NonZeroU16>| {
+            size.map_or("a majority".to_owned(), |size| size.to_string())
+        };
+        write!(
+            out,
+            "phase_1_quorum = {}, phase_2_quorum = {}",
+            size(self.phase_1),
+            size(self.phase_2)
+        )
     }
 }

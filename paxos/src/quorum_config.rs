@@ -62,8 +62,11 @@ impl Mismatched {
         if local.matches(remote) {
             return Ok(true);
         }
-        self.0.extend(Some(from).filter(|from| membership.is_voter(*from)));
-        if membership.voters().is_empty() || membership.quorum_holds(|voter| !self.0.contains(&voter)) {
+        self.0
+            .extend(Some(from).filter(|from| membership.is_voter(*from)));
+        if membership.voters().is_empty()
+            || membership.quorum_holds(|voter| !self.0.contains(&voter))
+        {
             return Ok(false);
         }
         Err(mismatch_error(from, remote, local))

@@ -12,7 +12,12 @@ pub(crate) fn recover_acceptor(
     summary: &LogSummary,
     configured: QuorumConfig,
 ) -> Result<Acceptor, StartError> {
-    let accepted_max = summary.runs().iter().map(|run| run.generation).max().unwrap_or_default();
+    let accepted_max = summary
+        .runs()
+        .iter()
+        .map(|run| run.generation)
+        .max()
+        .unwrap_or_default();
     let acceptor = Acceptor::recover(summary.hard_state.as_ref(), accepted_max, configured)
         .ok_or_else(|| refuse(node, "its promise cannot be read".to_owned()))?;
     let persisted = acceptor.quorum_config();
@@ -24,7 +29,10 @@ pub(crate) fn recover_acceptor(
     }
     let snapshot = summary.snapshot_index();
     if summary.compacted > snapshot {
-        return Err(refuse(node, format!("entries after the snapshot at {snapshot} are compacted")));
+        return Err(refuse(
+            node,
+            format!("entries after the snapshot at {snapshot} are compacted"),
+        ));
     }
     Ok(acceptor)
 }

@@ -35,14 +35,19 @@ impl Raft {
     ) {
         let leader = self.admit_change(&target).map(|()| self.generation());
         let (request, at) = ((proposal, target), (self.timers.now, self.log.last()));
-        if let Some(with_learners) = self.change.on_request(request, leader, &self.membership, at, effects) {
+        if let Some(with_learners) =
+            self.change
+                .on_request(request, leader, &self.membership, at, effects)
+        {
             self.append_membership(proposal, &with_learners, effects);
         }
     }
 
     /// Checks that this member is a leader that can start a change to `target` now.
     fn admit_change(&self, target: &Membership) -> Result<(), Refusal> {
-        let State::Leader(leading) = &self.state else { return Err(Refusal::NotLeader) };
+        let State::Leader(leading) = &self.state else {
+            return Err(Refusal::NotLeader);
+        };
         MembershipChange::check_target(target)?;
         // Until the first entry of this term is committed, a membership of an earlier leader may still replace this leader's membership, or
         // be replaced by it (hashicorp/raft, raft.go, citing raft-dev 2015).
@@ -73,10 +78,18 @@ impl Raft {
 
     /// Records the store of a member that has none in the membership yet, by appending a membership entry. The leader does so before a
     /// change promotes the member, but never between the steps that change the voters.
-    pub(crate) fn record_store(&mut self, member: NodeId, store: StoreId, effects: &mut Effects<Message>) {
-        let State::Leader(leading) = &self.state else { return };
-        let is_between_steps =
-            self.change.is_written() || self.membership.is_joint() || self.is_membership_uncommitted();
+    pub(crate) fn record_store(
+        &mut self,
+        member: NodeId,
+        store: StoreId,
+        effects: &mut Effects<Message>,
+    ) {
+        let State::Leader(leading) = &self.state else {
+            return;
+        };
+        let is_between_steps = self.change.is_written()
+            || self.membership.is_joint()
+            || self.is_membership_uncommitted();
         if is_between_steps
             || self.handover.is_in_progress()
             || self.commit < leading.start
@@ -91,7 +104,9 @@ impl Raft {
 
     /// Takes the next step of a membership change if the previous step is committed. Called at the end of every step.
     pub(crate) fn drive_change(&mut self, effects: &mut Effects<Message>) {
-        let State::Leader(leading) = &self.state else { return };
+        let State::Leader(leading) = &self.state else {
+            return;
+        };
         let is_unchanging = !self.change.is_in_progress() && !self.membership.is_joint();
         if is_unchanging && self.membership.is_voter(self.node) {
             return; // the common case
@@ -111,7 +126,10 @@ impl Raft {
         }
         if !self.membership.is_voter(self.node) && !self.is_membership_uncommitted() {
             let target = self.transfer_target();
-            if self.handover.retire(target, self.timers.now, &self.timers.timing) {
+            if self
+                .handover
+                .retire(target, self.timers.now, &self.timers.timing)
+            {
                 self.step_down(effects);
             }
         }
@@ -119,20 +137,39 @@ impl Raft {
 
     /// Updates the catch-up progress of the new voters, and returns a voter that has timed out, if any.
     fn find_late(&mut self) -> Option<NodeId> {
-        let Self { node, membership, log, timers, options, change, state: State::Leader(leading), .. } = self
+        let Self {
+            node,
+            membership,
+            log,
+            timers,
+            options,
+            change,
+            state: State::Leader(leading),
+            ..
+        } = self
         else {
             return None;
         };
         let progress = |id| leading.peer(id).map(|peer| (peer.matched, peer.contact.0));
         let limits = (&timers.timing, options.catch_up_timeout);
-        change.find_late((timers.now, log.last()), limits, (*node, membership), progress)
+        change.find_late(
+            (timers.now, log.last()),
+            limits,
+            (*node, membership),
+            progress,
+        )
     }
 
     /// Appends the final membership after the joint membership is committed. The entry carries the ID of the original request, even if an
     /// earlier leader accepted the request.
     fn leave_joint(&mut self, effects: &mut Effects<Message>) {
         let target = self.membership.clone().without_outgoing();
-        let proposal = self.log.memberships().last().map(|entry| entry.proposal).unwrap_or_default();
+        let proposal = self
+            .log
+            .memberships()
+            .last()
+            .map(|entry| entry.proposal)
+            .unwrap_or_default();
         self.append_membership(proposal, &target, effects);
         self.change.resume(proposal, target);
     }
@@ -146,6 +183,10 @@ fn next_membership(old: &Membership, new: Membership) -> Result<Membership, Memb
         return Ok(new);
     }
     let outgoing = old.voters().iter().copied();
-    let joint = Membership::new(new.voters().iter().copied(), outgoing, new.learners().iter().copied())?;
+    let joint = Membership::new(
+        new.voters().iter().copied(),
+        outgoing,
+        new.learners().iter().copied(),
+    )?;
     Ok(joint.with_member_info_of(&new).with_member_info_of(old))
 }

@@ -51,7 +51,11 @@ impl Raft {
 
     /// Schedules an early election if this voter has no leader, staggered by its position among the voters.
     pub(crate) fn schedule_early_election(&mut self) {
-        let position = self.membership.voters().iter().position(|voter| *voter == self.node);
+        let position = self
+            .membership
+            .voters()
+            .iter()
+            .position(|voter| *voter == self.node);
         let has_no_leader = match &self.state {
             State::Follower { following } => !following,
             State::PreCandidate(tally) => tally.needs_all,
@@ -70,29 +74,58 @@ impl Raft {
             effects.fatal = Some("terms are exhausted; the log's term is damaged".to_owned());
             return;
         };
-        self.state = State::PreCandidate(Tally { granted: vec![self.node], own_vote: None, needs_all });
+        self.state = State::PreCandidate(Tally {
+            granted: vec![self.node],
+            own_vote: None,
+            needs_all,
+        });
         self.request_votes(term, Candidacy::Pre, After::Now, effects);
         self.count_votes(effects); // a sole voter wins without any response
     }
 
     /// Starts an election. Term and vote are written as one record, and the requests are sent once it is durable (jraft#1245).
-    pub(crate) fn campaign(&mut self, term: Term, candidacy: Candidacy, effects: &mut Effects<Message>) {
+    pub(crate) fn campaign(
+        &mut self,
+        term: Term,
+        candidacy: Candidacy,
+        effects: &mut Effects<Message>,
+    ) {
         self.enter_term(term, Some(self.node), effects);
         self.timers.draw_election();
         let written = effects.newest_write();
-        self.state =
-            State::Candidate(Tally { granted: Vec::new(), own_vote: Some(written), needs_all: false });
+        self.state = State::Candidate(Tally {
+            granted: Vec::new(),
+            own_vote: Some(written),
+            needs_all: false,
+        });
         if mutated("raft/candidacy-before-sync") {
-            self.state =
-                State::Candidate(Tally { granted: vec![self.node], own_vote: None, needs_all: false });
+            self.state = State::Candidate(Tally {
+                granted: vec![self.node],
+                own_vote: None,
+                needs_all: false,
+            });
             return self.request_votes(term, candidacy, After::Now, effects);
         }
         self.request_votes(term, candidacy, After::Durable(written), effects);
     }
 
-    fn request_votes(&self, term: Term, candidacy: Candidacy, after: After, effects: &mut Effects<Message>) {
-        let body = Body::RequestVote { candidacy, last: self.log.last(), last_term: self.log.last_term() };
-        for voter in self.membership.members().filter(|member| self.membership.is_voter(*member)) {
+    fn request_votes(
+        &self,
+        term: Term,
+        candidacy: Candidacy,
+        after: After,
+        effects: &mut Effects<Message>,
+    ) {
+        let body = Body::RequestVote {
+            candidacy,
+            last: self.log.last(),
+            last_term: self.log.last_term(),
+        };
+        for voter in self
+            .membership
+            .members()
+            .filter(|member| self.membership.is_voter(*member))
+        {
             if voter != self.node {
                 effects.send(voter, after, Message { term, body });
             }
@@ -130,8 +163,7 @@ impl Raft {
             let body = Body::Vote { pre, granted };
             effects.send(from, After::Now, Message { term, body });
             // The candidate may have ignored this member's own pre-vote, which arrived before the candidate had lost its leader.
-            let has_asked =
-                matches!(&self.state, State::PreCandidate(tally) if !tally.needs_all && !tally.has(from));
+            let has_asked = matches!(&self.state, State::PreCandidate(tally) if !tally.needs_all && !tally.has(from));
             if is_behind && (has_asked || self.is_last_candidate(from)) {
                 self.on_election_due(effects);
             }
@@ -151,18 +183,30 @@ impl Raft {
                 self.write_hard_state(effects);
             }
         }
-        let mut after = if granted { After::Durable(effects.newest_write()) } else { After::Now };
+        let mut after = if granted {
+            After::Durable(effects.newest_write())
+        } else {
+            After::Now
+        };
         if mutated("raft/vote-before-sync") {
             after = After::Now;
         }
-        effects.send(from, after, Message { term: self.term, body: Body::Vote { pre, granted } });
+        effects.send(
+            from,
+            after,
+            Message {
+                term: self.term,
+                body: Body::Vote { pre, granted },
+            },
+        );
     }
 
     /// Returns whether this follower is the only voter besides its unresponsive leader and `candidate`. If the candidate's log is behind,
     /// only this follower can win, so it need not wait for the rest of its election timeout.
     fn is_last_candidate(&self, candidate: NodeId) -> bool {
-        let is_known =
-            |voter: &NodeId| [Some(self.node), Some(candidate), self.leader].contains(&Some(*voter));
+        let is_known = |voter: &NodeId| {
+            [Some(self.node), Some(candidate), self.leader].contains(&Some(*voter))
+        };
         matches!(self.state, State::Follower { following: true })
             && self.membership.is_voter(candidate)
             && !self.membership.is_joint()
@@ -203,7 +247,11 @@ impl Raft {
             self.learn_term(term, effects);
             return;
         }
-        let requested_term = if pre { self.term.next() } else { Some(self.term) };
+        let requested_term = if pre {
+            self.term.next()
+        } else {
+            Some(self.term)
+        };
         if !granted || Some(term) != requested_term {
             return;
         }
@@ -216,7 +264,11 @@ impl Raft {
     }
 
     /// Counts a candidate's own vote if the writes up to `durable` include the vote.
-    pub(crate) fn on_own_vote_durable(&mut self, durable: WriteSeq, effects: &mut Effects<Message>) {
+    pub(crate) fn on_own_vote_durable(
+        &mut self,
+        durable: WriteSeq,
+        effects: &mut Effects<Message>,
+    ) {
         if let State::Candidate(tally) = &mut self.state
             && tally.own_vote.is_some_and(|written| written <= durable)
         {
@@ -228,7 +280,9 @@ impl Raft {
 
     /// Moves on if the votes suffice: a pre-candidate campaigns, and a candidate becomes leader.
     fn count_votes(&mut self, effects: &mut Effects<Message>) {
-        let (State::PreCandidate(tally) | State::Candidate(tally)) = &self.state else { return };
+        let (State::PreCandidate(tally) | State::Candidate(tally)) = &self.state else {
+            return;
+        };
         let mut is_elected = self.membership.quorum_holds(|voter| tally.has(voter));
         if tally.needs_all {
             is_elected &= self
@@ -260,11 +314,19 @@ impl Raft {
             heartbeat: UnhashedTime(now),
         });
         self.handover.on_leader(self.node, self.node, effects);
-        self.log.append(now, Entry::noop(self.generation(), start), effects);
+        self.log
+            .append(now, Entry::noop(self.generation(), start), effects);
         if let State::Leader(leading) = &mut self.state {
-            let others = self.membership.members().filter(|member| *member != self.node);
-            leading.peers.reserve_exact(self.membership.members().count().saturating_sub(1));
-            leading.peers.extend(others.map(|id| Peer::new(id, self.membership.store(id), start, now)));
+            let others = self
+                .membership
+                .members()
+                .filter(|member| *member != self.node);
+            leading
+                .peers
+                .reserve_exact(self.membership.members().count().saturating_sub(1));
+            leading
+                .peers
+                .extend(others.map(|id| Peer::new(id, self.membership.store(id), start, now)));
             leading.peers.sort_unstable_by_key(|peer| peer.id);
         }
         self.on_heartbeat_due(effects);
@@ -292,11 +354,23 @@ impl Raft {
     }
 
     /// Checks the term of a message from a leader, and follows that leader. Returns `false` if the caller must ignore the message.
-    pub(crate) fn accept_leader(&mut self, from: NodeId, term: Term, effects: &mut Effects<Message>) -> bool {
+    pub(crate) fn accept_leader(
+        &mut self,
+        from: NodeId,
+        term: Term,
+        effects: &mut Effects<Message>,
+    ) -> bool {
         if term < self.term {
             // The response informs the stale leader of the later term, even if only this member has reached that term.
             let priority = self.options.priority;
-            self.send(from, Body::Heard { round: ReadRound::default(), priority }, effects);
+            self.send(
+                from,
+                Body::Heard {
+                    round: ReadRound::default(),
+                    priority,
+                },
+                effects,
+            );
             return false;
         }
         if term > self.term {

@@ -1,7 +1,9 @@
 //! The follower's side of replication: the consistency check, conflicts, acknowledgements (thesis, section 3.5).
 
 use consensus_api::mutation::mutated;
-use consensus_api::{After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, Op, ReadRound};
+use consensus_api::{
+    After, Effects, Entry, EntryKind, Generation, Index, Membership, NodeId, Op, ReadRound,
+};
 
 use crate::log::RaftLog as _;
 use crate::raft::Raft;
@@ -32,9 +34,20 @@ impl Raft {
         }
         // Up to the commit index, this log matches every leader's log (leader completeness), even where it is compacted.
         if prev > self.commit && local_generation != Some(prev_generation) {
-            let (hint, hint_term) =
-                self.log.find_conflict_hint(prev.min(self.log.last()), crate::Term(prev_generation.round));
-            self.send(from, Body::Rejected { prev, hint, hint_term, round }, effects);
+            let (hint, hint_term) = self.log.find_conflict_hint(
+                prev.min(self.log.last()),
+                crate::Term(prev_generation.round),
+            );
+            self.send(
+                from,
+                Body::Rejected {
+                    prev,
+                    hint,
+                    hint_term,
+                    round,
+                },
+                effects,
+            );
             return;
         }
         if !self.append_new_entries(entries, effects) {
@@ -46,7 +59,10 @@ impl Raft {
         if mutated("raft/ack-of-the-own-tail") {
             matched = matched.max(self.log.last());
         }
-        let accepted = Message { term: self.term, body: Body::Accepted { matched, round } };
+        let accepted = Message {
+            term: self.term,
+            body: Body::Accepted { matched, round },
+        };
         let mut after = After::Durable(effects.newest_write());
         if mutated("raft/ack-before-sync") {
             after = After::Now;
@@ -59,7 +75,11 @@ impl Raft {
     }
 
     /// Appends the entries that the log lacks, after truncating any conflict. Returns `false` if the leader contradicts a committed entry.
-    fn append_new_entries(&mut self, entries: &mut [Entry], effects: &mut Effects<Message>) -> bool {
+    fn append_new_entries(
+        &mut self,
+        entries: &mut [Entry],
+        effects: &mut Effects<Message>,
+    ) -> bool {
         let now = self.timers.now;
         let is_in_log = |entry: &&Entry| {
             let mut agrees = self.log.agrees_at(entry.index, entry.generation);
@@ -69,7 +89,9 @@ impl Raft {
         };
         let existing = entries.iter().take_while(is_in_log).count();
         let new = &mut entries[existing..];
-        let Some(first) = new.first() else { return true };
+        let Some(first) = new.first() else {
+            return true;
+        };
         if first.index <= self.commit {
             self.fail_on_committed_conflict(first.index, effects);
             return false;
@@ -110,7 +132,8 @@ impl Raft {
             let follows = entry.index.0.checked_sub(1) == Some(index.0)
                 && (entry.generation == generation || entry.generation.round > generation.round);
             (index, generation) = (entry.index, entry.generation);
-            follows && (entry.kind != EntryKind::Membership || Membership::decode(&entry.body).is_ok())
+            follows
+                && (entry.kind != EntryKind::Membership || Membership::decode(&entry.body).is_ok())
         });
         are_consecutive && generation.round <= self.term.0
     }

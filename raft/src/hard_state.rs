@@ -33,6 +33,9 @@ impl HardState {
         let voted = from.try_get_u8().ok()?;
         let vote = NodeId(from.try_get_u64_le().ok()?);
         let is_valid = version == VERSION && voted <= 1 && from.is_empty();
-        is_valid.then_some(Self { term, vote: (voted == 1).then_some(vote) })
+        is_valid.then_some(Self {
+            term,
+            vote: (voted == 1).then_some(vote),
+        })
     }
 }

@@ -1,7 +1,9 @@
 //! Raft's invariants as assertions: on a single state, on a step, and on a whole cluster. They include the 5 safety properties of the
 //! thesis' figure 3.2.
 
-use consensus_api::{Engine, Generation, Index, Invariants, Membership, NodeId, ReadQueue, TrackedLog};
+use consensus_api::{
+    Engine, Generation, Index, Invariants, Membership, NodeId, ReadQueue, TrackedLog,
+};
 
 use crate::log::RaftLog as _;
 use crate::membership;
@@ -13,22 +15,40 @@ pub(crate) fn check(raft: &Raft) -> u64 {
     let mut invariants = Invariants::default();
     check_bounds(raft, &mut invariants);
     check_log(&raft.log, &mut invariants);
-    invariants.hold(raft.log.last_term() <= raft.term, "no entry is of a term that has not begun");
-    invariants.hold(raft.aborted_below.round <= raft.term.0, "only proposals of past terms are aborted");
+    invariants.hold(
+        raft.log.last_term() <= raft.term,
+        "no entry is of a term that has not begun",
+    );
+    invariants.hold(
+        raft.aborted_below.round <= raft.term.0,
+        "only proposals of past terms are aborted",
+    );
     let active = membership::active(&raft.log, &raft.initial_members);
-    invariants.hold(active.as_ref() == Ok(&raft.membership), "the newest membership of the log is active");
+    invariants.hold(
+        active.as_ref() == Ok(&raft.membership),
+        "the newest membership of the log is active",
+    );
     check_memberships(&raft.log, &mut invariants);
     match &raft.state {
         State::Follower { following } => {
-            invariants.hold(!following || raft.leader.is_some(), "a follower knows its leader");
-            invariants.hold(!following || raft.leader != Some(raft.node), "no member follows itself");
+            invariants.hold(
+                !following || raft.leader.is_some(),
+                "a follower knows its leader",
+            );
+            invariants.hold(
+                !following || raft.leader != Some(raft.node),
+                "no member follows itself",
+            );
         }
         State::PreCandidate(tally) => {
             invariants.hold(tally.own_vote.is_none(), "a pre-vote writes nothing");
         }
         State::Candidate(tally) => {
             invariants.hold(raft.vote == Some(raft.node), "a candidate votes for itself");
-            invariants.hold(raft.leader.is_none(), "a candidate knows no leader of the term");
+            invariants.hold(
+                raft.leader.is_none(),
+                "a candidate knows no leader of the term",
+            );
             let counted = tally.granted.contains(&raft.node);
             invariants.hold(
                 tally.own_vote.is_none() || !counted,
@@ -42,12 +62,26 @@ pub(crate) fn check(raft: &Raft) -> u64 {
 
 fn check_bounds(raft: &Raft, invariants: &mut Invariants) {
     let log = &raft.log;
-    invariants
-        .hold(log.compacted() <= log.snapshot_index(), "only entries that a snapshot covers are compacted");
-    invariants.hold(log.snapshot_index() <= raft.commit, "a snapshot covers only committed entries");
-    invariants.hold(raft.applied <= raft.commit, "only committed entries are applied");
-    invariants.hold(raft.commit <= log.last(), "the commit index does not exceed the last index");
-    invariants.hold(log.watermark() <= raft.commit, "the watermark covers committed entries only");
+    invariants.hold(
+        log.compacted() <= log.snapshot_index(),
+        "only entries that a snapshot covers are compacted",
+    );
+    invariants.hold(
+        log.snapshot_index() <= raft.commit,
+        "a snapshot covers only committed entries",
+    );
+    invariants.hold(
+        raft.applied <= raft.commit,
+        "only committed entries are applied",
+    );
+    invariants.hold(
+        raft.commit <= log.last(),
+        "the commit index does not exceed the last index",
+    );
+    invariants.hold(
+        log.watermark() <= raft.commit,
+        "the watermark covers committed entries only",
+    );
 }
 
 fn check_log(log: &TrackedLog, invariants: &mut Invariants) {
@@ -68,13 +102,20 @@ fn check_log(log: &TrackedLog, invariants: &mut Invariants) {
 
 /// Asserts that every change of voters in the log passes through a joint membership of the old and new voters (thesis, section 4.3).
 fn check_memberships(log: &TrackedLog, invariants: &mut Invariants) {
-    let snapshot = log.snapshot().map(|mark| (mark.index, mark.membership.clone()));
+    let snapshot = log
+        .snapshot()
+        .map(|mark| (mark.index, mark.membership.clone()));
     let entries = log.memberships().iter();
-    let decoded = entries.filter_map(|entry| Some((entry.index, Membership::decode(&entry.body).ok()?)));
+    let decoded =
+        entries.filter_map(|entry| Some((entry.index, Membership::decode(&entry.body).ok()?)));
     let mut before: Option<Membership> = None;
     for (index, next) in decoded {
-        let start = snapshot.as_ref().filter(|(at, _)| before.is_none() && *at < index);
-        let previous = before.take().or_else(|| start.map(|(_, membership)| membership.clone()));
+        let start = snapshot
+            .as_ref()
+            .filter(|(at, _)| before.is_none() && *at < index);
+        let previous = before
+            .take()
+            .or_else(|| start.map(|(_, membership)| membership.clone()));
         // A joining node starts with an empty membership.
         if let Some(old) = previous.filter(|old| !old.voters().is_empty()) {
             let follows = if next.is_joint() {
@@ -82,7 +123,10 @@ fn check_memberships(log: &TrackedLog, invariants: &mut Invariants) {
             } else {
                 next.voters() == old.voters()
             };
-            invariants.hold(follows, "voters change through a joint membership of the old and new voters");
+            invariants.hold(
+                follows,
+                "voters change through a joint membership of the old and new voters",
+            );
         }
         before = Some(next);
     }
@@ -90,37 +134,76 @@ fn check_memberships(log: &TrackedLog, invariants: &mut Invariants) {
 
 fn check_leader(raft: &Raft, leading: &Leadership, invariants: &mut Invariants) {
     let (log, generation) = (&raft.log, raft.generation());
-    invariants.hold(raft.leader == Some(raft.node), "a leader knows that it leads");
+    invariants.hold(
+        raft.leader == Some(raft.node),
+        "a leader knows that it leads",
+    );
     invariants.hold(raft.vote == Some(raft.node), "a leader voted for itself");
-    let start = log.generation_at(leading.start).or_else(|| log.generation_at(log.compacted()));
-    invariants.hold(start == Some(generation), "a leader's term begins with an entry of its own");
-    invariants.hold(log.last_generation() == generation, "a leader's last entry is its own");
-    let mut others: Vec<_> = raft.membership.members().filter(|member| *member != raft.node).collect();
+    let start = log
+        .generation_at(leading.start)
+        .or_else(|| log.generation_at(log.compacted()));
+    invariants.hold(
+        start == Some(generation),
+        "a leader's term begins with an entry of its own",
+    );
+    invariants.hold(
+        log.last_generation() == generation,
+        "a leader's last entry is its own",
+    );
+    let mut others: Vec<_> = raft
+        .membership
+        .members()
+        .filter(|member| *member != raft.node)
+        .collect();
     others.sort_unstable();
-    let members = leading.peers.iter().filter(|peer| peer.removed_at.is_none()).map(|peer| peer.id);
+    let members = leading
+        .peers
+        .iter()
+        .filter(|peer| peer.removed_at.is_none())
+        .map(|peer| peer.id);
     invariants.hold(members.eq(others), "a leader sends to every other member");
-    let uncommitted = log.memberships().iter().filter(|entry| entry.index > raft.commit).count();
-    invariants
-        .hold(raft.commit < leading.start || uncommitted <= 1, "at most one membership is not committed");
+    let uncommitted = log
+        .memberships()
+        .iter()
+        .filter(|entry| entry.index > raft.commit)
+        .count();
+    invariants.hold(
+        raft.commit < leading.start || uncommitted <= 1,
+        "at most one membership is not committed",
+    );
     for peer in &leading.peers {
         check_peer(raft, peer, invariants);
-        invariants.hold(peer.round <= leading.reads.newest(), "no peer confirms a read that has not begun");
+        invariants.hold(
+            peer.round <= leading.reads.newest(),
+            "no peer confirms a read that has not begun",
+        );
     }
     invariants.0 += leading.reads.check(leading.start);
 }
 
 fn check_peer(raft: &Raft, peer: &Peer, invariants: &mut Invariants) {
-    invariants.hold(peer.matched < peer.next, "a peer's next index is above its match index");
-    invariants
-        .hold(peer.next <= raft.log.last().next(), "a peer's next index is at most 1 above the last index");
+    invariants.hold(
+        peer.matched < peer.next,
+        "a peer's next index is above its match index",
+    );
+    invariants.hold(
+        peer.next <= raft.log.last().next(),
+        "a peer's next index is at most 1 above the last index",
+    );
     let Some(window) = peer.window() else { return };
     invariants.0 += window.check(&raft.limits);
     let mut last = peer.matched;
     for frame in window.frames() {
-        invariants.hold(frame.last > last, "frames in flight are unacknowledged and in order");
+        invariants.hold(
+            frame.last > last,
+            "frames in flight are unacknowledged and in order",
+        );
         last = frame.last;
     }
-    invariants.hold(last.next() == peer.next, "every sent entry is acknowledged or in flight");
+    invariants.hold(
+        last.next() == peer.next,
+        "every sent entry is acknowledged or in flight",
+    );
 }
 
 /// Asserts the invariants of the step from `before` to `after`, and returns the number of invariants checked.
@@ -128,9 +211,18 @@ pub(crate) fn check_step(before: &Raft, after: &Raft) -> u64 {
     let mut invariants = Invariants::default();
     invariants.hold(before.node == after.node, "a member keeps its id");
     invariants.hold(before.term <= after.term, "terms only grow");
-    invariants.hold(before.commit <= after.commit, "the commit index never decreases");
-    invariants.hold(before.applied <= after.applied, "the applied index never decreases");
-    invariants.hold(before.log.compacted() <= after.log.compacted(), "compacted entries stay compacted");
+    invariants.hold(
+        before.commit <= after.commit,
+        "the commit index never decreases",
+    );
+    invariants.hold(
+        before.applied <= after.applied,
+        "the applied index never decreases",
+    );
+    invariants.hold(
+        before.log.compacted() <= after.log.compacted(),
+        "compacted entries stay compacted",
+    );
     invariants.hold(
         before.aborted_below <= after.aborted_below,
         "the generation passed to `abort_below` never decreases",
@@ -143,9 +235,13 @@ pub(crate) fn check_step(before: &Raft, after: &Raft) -> u64 {
         let is_vote_unchanged = before.vote.is_none() || before.vote == after.vote;
         invariants.hold(is_vote_unchanged, "at most one vote per term");
         let is_leader_unchanged = before.leader.is_none() || before.leader == after.leader;
-        invariants.hold(is_leader_unchanged, "at most one leader per term (election safety)");
         invariants.hold(
-            !matches!(before.state, State::Leader(_)) || !matches!(after.state, State::PreCandidate(_)),
+            is_leader_unchanged,
+            "at most one leader per term (election safety)",
+        );
+        invariants.hold(
+            !matches!(before.state, State::Leader(_))
+                || !matches!(after.state, State::PreCandidate(_)),
             "a leader steps down before it becomes a candidate",
         );
         if let (State::Leader(old), State::Leader(new)) = (&before.state, &after.state) {
@@ -168,7 +264,10 @@ fn check_leading_step(
     invariants: &mut Invariants,
 ) {
     let last = before.log.last();
-    invariants.hold(last <= after.log.last(), "a leader never truncates its log (leader append-only)");
+    invariants.hold(
+        last <= after.log.last(),
+        "a leader never truncates its log (leader append-only)",
+    );
     invariants.hold(
         agree_up_to(&before.log, &after.log, last),
         "a leader never overwrites its log (leader append-only)",
@@ -181,16 +280,29 @@ fn check_leading_step(
         "a leader that transfers leadership appends nothing more",
     );
     for peer in &old.peers {
-        let Some(later) = new.peer(peer.id) else { continue };
-        if peer.has_other_store(later.store) || peer.removed_at.is_some() && later.removed_at.is_none() {
+        let Some(later) = new.peer(peer.id) else {
+            continue;
+        };
+        if peer.has_other_store(later.store)
+            || peer.removed_at.is_some() && later.removed_at.is_none()
+        {
             continue; // the peer was replaced or added again, which resets its progress
         }
-        invariants.hold(peer.matched <= later.matched, "a peer's match index never decreases");
-        invariants.hold(peer.round <= later.round, "a peer's confirmed read round never decreases");
+        invariants.hold(
+            peer.matched <= later.matched,
+            "a peer's match index never decreases",
+        );
+        invariants.hold(
+            peer.round <= later.round,
+            "a peer's confirmed read round never decreases",
+        );
     }
     if after.commit > before.commit {
         let is_own_term = after.log.generation_at(after.commit) == Some(after.generation());
-        invariants.hold(is_own_term, "a leader commits by counting entries of its own term only");
+        invariants.hold(
+            is_own_term,
+            "a leader commits by counting entries of its own term only",
+        );
     }
 }
 
@@ -223,16 +335,25 @@ pub(crate) fn check_cluster(members: &[&Raft]) -> u64 {
     invariants.0
 }
 
-fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], invariants: &mut Invariants) {
+fn check_leader_among(
+    leader: &Raft,
+    leading: &Leadership,
+    members: &[&Raft],
+    invariants: &mut Invariants,
+) {
     for member in members.iter().filter(|member| member.node != leader.node) {
         // An entry that a member knows to be committed was committed no later than in the member's current term.
         if member.term <= leader.term {
             invariants.hold(
-                leader.log.last() >= member.commit && agree_up_to(&leader.log, &member.log, member.commit),
+                leader.log.last() >= member.commit
+                    && agree_up_to(&leader.log, &member.log, member.commit),
                 "a leader has every entry that was committed before its term (leader completeness)",
             );
         }
-        if let Some(peer) = leading.peer(member.node).filter(|_| member.term == leader.term) {
+        if let Some(peer) = leading
+            .peer(member.node)
+            .filter(|_| member.term == leader.term)
+        {
             invariants.hold(
                 peer.matched <= member.log.durable().max(member.log.compacted()),
                 "entries that a peer acknowledged are durable on the peer",
@@ -244,8 +365,10 @@ fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], in
         }
     }
     let newest = members.iter().all(|member| member.term <= leader.term);
-    let has_all_members =
-        leader.membership().members().all(|id| members.iter().any(|member| member.node == id));
+    let has_all_members = leader
+        .membership()
+        .members()
+        .all(|id| members.iter().any(|member| member.node == id));
     if newest && has_all_members && leader.commit >= leading.start {
         let holds = |id: NodeId| {
             let holder = members.iter().find(|member| member.node == id);
@@ -256,8 +379,10 @@ fn check_leader_among(leader: &Raft, leading: &Leadership, members: &[&Raft], in
         };
         // An uncommitted membership may have become active after the commit, so the quorum of either membership counts.
         let has_quorum = leader.membership().quorum_holds(holds)
-            || (leader.log.membership_as_of(leader.commit, &leader.initial_members))
-                .is_ok_and(|membership| membership.quorum_holds(holds));
+            || (leader
+                .log
+                .membership_as_of(leader.commit, &leader.initial_members))
+            .is_ok_and(|membership| membership.quorum_holds(holds));
         invariants.hold(has_quorum, "a quorum durably stores every committed entry");
     }
 }
@@ -288,7 +413,10 @@ fn generation_changes<'a>(
     upto: Index,
 ) -> impl Iterator<Item = (Index, Option<Generation>, Option<Generation>)> + 'a {
     let starts = |log: &'a TrackedLog| log.runs().iter().map(|run| run.first);
-    let mut at: Vec<Index> = starts(one).chain(starts(other)).filter(|start| *start > from).collect();
+    let mut at: Vec<Index> = starts(one)
+        .chain(starts(other))
+        .filter(|start| *start > from)
+        .collect();
     at.push(from);
     at.sort_unstable();
     at.dedup();

@@ -100,7 +100,11 @@
 //! | `invariants` | the invariants, as assertions |
 
 // This crate is pure: `clippy.toml` lists what it must not use.
-#![deny(clippy::disallowed_macros, clippy::disallowed_methods, clippy::disallowed_types)]
+#![deny(
+    clippy::disallowed_macros,
+    clippy::disallowed_methods,
+    clippy::disallowed_types
+)]
 
 #[doc = include_str!("../incidents.md")]
 pub mod incidents {}

@@ -2,8 +2,8 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Effects, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, ProposalId, TrackedLog,
-    UnhashedTime,
+    Effects, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, ProposalId,
+    TrackedLog, UnhashedTime,
 };
 
 use crate::Message;
@@ -48,7 +48,12 @@ impl Raft {
     /// Returns whether a membership is committed but not yet applied. Until it is applied, this member does not campaign, because it could
     /// lead under a different membership than the application uses (tikv/raft-rs#226).
     pub(crate) fn has_unapplied_membership(&self) -> bool {
-        let newest_committed = self.log.memberships().iter().rev().find(|entry| entry.index <= self.commit);
+        let newest_committed = self
+            .log
+            .memberships()
+            .iter()
+            .rev()
+            .find(|entry| entry.index <= self.commit);
         newest_committed.is_some_and(|entry| entry.index > self.applied)
     }
 
@@ -77,7 +82,13 @@ impl Raft {
         membership: &Membership,
         effects: &mut Effects<Message>,
     ) {
-        let mut entry = Entry::new(EntryKind::Membership, 0, proposal, LogTime::ZERO, membership.encode());
+        let mut entry = Entry::new(
+            EntryKind::Membership,
+            0,
+            proposal,
+            LogTime::ZERO,
+            membership.encode(),
+        );
         (entry.generation, entry.index) = (self.generation(), self.log.last().next());
         self.log.append(self.timers.now, entry, effects);
         self.refresh_membership(effects);
@@ -86,7 +97,17 @@ impl Raft {
     /// Updates the leader's peers to the active membership. Removed members remain peers for a while, so that they learn of their removal
     /// and do not campaign.
     fn refresh_peers(&mut self) {
-        let Self { node, membership, log, timers, state: State::Leader(leading), .. } = self else { return };
+        let Self {
+            node,
+            membership,
+            log,
+            timers,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
         let peers = &mut leading.peers;
         for id in membership.members().filter(|member| member != node) {
             let store = membership.store(id);
@@ -104,30 +125,48 @@ impl Raft {
                 Err(at) => peers.insert(at, fresh),
             }
         }
-        for peer in peers.iter_mut().filter(|peer| !membership.contains(peer.id)) {
+        for peer in peers
+            .iter_mut()
+            .filter(|peer| !membership.contains(peer.id))
+        {
             peer.removed_at = peer.removed_at.or(Some(UnhashedTime(timers.now)));
         }
     }
 
     /// Drops the removed peers that have learned of their removal, or were removed at least the maximum election timeout ago.
     pub(crate) fn drop_removed_peers(&mut self) {
-        let Self { membership_at, timers, state: State::Leader(leading), .. } = self else { return };
+        let Self {
+            membership_at,
+            timers,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
         let timeout = timers.timing.election_timeout_max;
         let knows_removal =
             |peer: &Peer| peer.matched >= membership_at.0 && peer.commit_sent >= membership_at.0;
         let has_timed_out = |since: UnhashedTime| timers.now.since(since.0) >= timeout;
-        leading
-            .peers
-            .retain(|peer| peer.removed_at.is_none_or(|since| !knows_removal(peer) && !has_timed_out(since)));
+        leading.peers.retain(|peer| {
+            peer.removed_at
+                .is_none_or(|since| !knows_removal(peer) && !has_timed_out(since))
+        });
     }
 
     /// Returns the best target for a leadership transfer among the voters that responded recently, by priority and then by match index.
     pub(crate) fn transfer_target(&self) -> Option<NodeId> {
-        let State::Leader(leading) = &self.state else { return None };
+        let State::Leader(leading) = &self.state else {
+            return None;
+        };
         let alive = |peer: &&Peer| !self.timers.is_long_ago(peer.contact.0);
-        let voters = leading.peers.iter().filter(|peer| self.membership.voters().contains(&peer.id));
-        let best =
-            voters.filter(alive).max_by_key(|peer| (peer.priority, peer.matched, u64::MAX - peer.id.0));
+        let voters = leading
+            .peers
+            .iter()
+            .filter(|peer| self.membership.voters().contains(&peer.id));
+        let best = voters
+            .filter(alive)
+            .max_by_key(|peer| (peer.priority, peer.matched, u64::MAX - peer.id.0));
         best.map(|peer| peer.id)
     }
 }

@@ -3,7 +3,9 @@
 use std::fmt;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{DurableState, Generation, Index, Lane, MessageError, NodeId, ReadRound, Wire, wire};
+use consensus_api::{
+    DurableState, Generation, Index, Lane, MessageError, NodeId, ReadRound, Wire, wire,
+};
 
 use crate::election::Candidacy;
 
@@ -126,8 +128,14 @@ impl consensus_api::Message for Message {
     fn asserts(&self) -> Option<DurableState> {
         match self.body {
             Body::Accepted { matched, .. } => Some(self.term.durable_at(matched)),
-            Body::RequestVote { candidacy: Candidacy::Open | Candidacy::Handed, .. }
-            | Body::Vote { pre: false, granted: true }
+            Body::RequestVote {
+                candidacy: Candidacy::Open | Candidacy::Handed,
+                ..
+            }
+            | Body::Vote {
+                pre: false,
+                granted: true,
+            }
             | Body::Append { .. } => Some(self.term.durable_at(Index::ZERO)),
             _ => None,
         }

@@ -142,7 +142,11 @@ impl Peer {
 
     /// Returns the window of frames in flight, or `None` unless the state is `Replicate`.
     pub(crate) fn window(&self) -> Option<&Window> {
-        if let ProgressState::Replicate(window) = &self.state { Some(window) } else { None }
+        if let ProgressState::Replicate(window) = &self.state {
+            Some(window)
+        } else {
+            None
+        }
     }
 
     /// Converts the progress to the type that [`Engine::progress`](consensus_api::Engine::progress) reports.

@@ -15,7 +15,8 @@ impl Raft {
     /// Returns whether this replica may quiesce, because heartbeats would do nothing but renew contact.
     pub(crate) fn is_idle(&self) -> bool {
         let last = self.log.last();
-        let is_settled = self.commit == last && self.log.durable() == last && !self.membership.is_joint();
+        let is_settled =
+            self.commit == last && self.log.durable() == last && !self.membership.is_joint();
         match &self.state {
             State::Follower { following } => *following && is_settled,
             State::Leader(leading) => {
@@ -36,9 +37,17 @@ impl Raft {
 
     /// Returns the heartbeat that this leader would send to `member` now.
     pub(crate) fn heartbeat_to(&self, member: NodeId) -> Option<Message> {
-        let State::Leader(leading) = &self.state else { return None };
+        let State::Leader(leading) = &self.state else {
+            return None;
+        };
         let peer = leading.peer(member)?;
-        Some(heartbeat_message(self.term, &self.log, self.commit, peer, leading.reads.newest()))
+        Some(heartbeat_message(
+            self.term,
+            &self.log,
+            self.commit,
+            peer,
+            leading.reads.newest(),
+        ))
     }
 
     /// Records that the host of `member` was alive at time `at`.
@@ -46,16 +55,25 @@ impl Raft {
         self.timers.now = self.timers.now.max(at);
         match &mut self.state {
             State::Follower { following: true } if self.leader == Some(member) => {
-                self.timers.record_host_heartbeat(at, (self.node, member), &self.membership);
+                self.timers
+                    .record_host_heartbeat(at, (self.node, member), &self.membership);
             }
             State::Leader(leading) => {
                 if mutated("raft/lease-from-host-heartbeat") {
-                    leading.reads.begin_round(at, self.timers.timing.election_timeout_min);
+                    leading
+                        .reads
+                        .begin_round(at, self.timers.timing.election_timeout_min);
                     let round = leading.reads.newest();
-                    leading.peer_mut(member).into_iter().for_each(|peer| peer.round = round);
+                    leading
+                        .peer_mut(member)
+                        .into_iter()
+                        .for_each(|peer| peer.round = round);
                 }
                 // The host of a lagging member may have no replica of this group. Counting the contact would prevent quiescence forever.
-                if let Some(peer) = leading.peer_mut(member).filter(|peer| peer.matched == self.log.last()) {
+                if let Some(peer) = leading
+                    .peer_mut(member)
+                    .filter(|peer| peer.matched == self.log.last())
+                {
                     peer.contact = UnhashedTime(peer.contact.0.max(at));
                 }
             }

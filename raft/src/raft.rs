@@ -4,9 +4,9 @@ use std::hash::{Hash, Hasher};
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry, Event,
-    FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, Op,
-    PeerProgress, ReadQueue, Role, Setup, StartError, Time, TrackedLog, UnhashedTime,
+    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
+    Event, FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange,
+    NodeId, Op, PeerProgress, ReadQueue, Role, Setup, StartError, Time, TrackedLog, UnhashedTime,
 };
 
 use crate::config::RaftConfig;
@@ -79,8 +79,12 @@ pub(crate) struct Leadership {
 
 impl Engine for Raft {
     const NAME: EngineName = EngineName("raft");
-    const CAPABILITIES: Capabilities =
-        Capabilities { leader: true, leadership_transfer: true, membership_change: true, holes: false };
+    const CAPABILITIES: Capabilities = Capabilities {
+        leader: true,
+        leadership_transfer: true,
+        membership_change: true,
+        holes: false,
+    };
     type Message = Message;
     type Options = RaftConfig;
 
@@ -91,11 +95,18 @@ impl Engine for Raft {
     fn step(&mut self, now: Time, event: Event<'_, Message>, effects: &mut Effects<Message>) {
         self.timers.now = self.timers.now.max(now);
         match event {
-            Event::Message { from, message, entries } => self.on_message(from, message, entries, effects),
+            Event::Message {
+                from,
+                message,
+                entries,
+            } => self.on_message(from, message, entries, effects),
             Event::Propose(entry) => self.on_propose(entry, effects),
             Event::Read(id) => self.on_read(id, effects),
             Event::LeaseRead(id) => self.on_lease_read(id, effects),
-            Event::ChangeMembership { proposal, membership } => {
+            Event::ChangeMembership {
+                proposal,
+                membership,
+            } => {
                 self.on_change_membership(proposal, membership, effects);
             }
             Event::TransferLeadership { proposal, to } => {
@@ -123,10 +134,13 @@ impl Engine for Raft {
             Event::Unreachable(peer) => self.on_unreachable(peer),
             Event::Connected(peer) => self.on_connected(peer, effects),
             Event::SnapshotTaken { mark, keep_from } => {
-                self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
+                self.log
+                    .snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
                 self.refresh_membership(effects);
             }
-            Event::SnapshotReceived { from, mark } => self.on_snapshot_received(from, mark, effects),
+            Event::SnapshotReceived { from, mark } => {
+                self.on_snapshot_received(from, mark, effects)
+            }
             Event::SnapshotSent { to, upto } => self.on_snapshot_sent(to, upto),
             Event::Tick => self.on_tick(effects),
             Event::Lull => self.send_commit(effects),
@@ -150,12 +164,24 @@ impl Engine for Raft {
     fn still_true(&self, message: &Message) -> bool {
         // Within a term, a vote never changes and entries accepted from the leader are never replaced, so comparing the term suffices.
         let candidate = matches!(self.state, State::Candidate(_));
-        message.term == self.term && (candidate || !matches!(message.body, Body::RequestVote { .. }))
+        message.term == self.term
+            && (candidate || !matches!(message.body, Body::RequestVote { .. }))
     }
 
     fn has_news(&self) -> bool {
-        let Self { log, commit, state: State::Leader(leading), .. } = self else { return false };
-        leading.peers.iter().any(|peer| unsent_commit(log, *commit, peer).is_some())
+        let Self {
+            log,
+            commit,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return false;
+        };
+        leading
+            .peers
+            .iter()
+            .any(|peer| unsent_commit(log, *commit, peer).is_some())
     }
 
     fn standing(&self) -> EngineStatus {
@@ -170,7 +196,13 @@ impl Engine for Raft {
             _ => None,
         };
         let generation = Generation::new(self.term.0, self.leader.unwrap_or_default());
-        EngineStatus { role, generation, leader, commit: self.commit, last: self.log.last() }
+        EngineStatus {
+            role,
+            generation,
+            leader,
+            commit: self.commit,
+            last: self.log.last(),
+        }
     }
 
     fn recovered_state(&self) -> Option<DurableState> {
@@ -179,7 +211,11 @@ impl Engine for Raft {
         let may_be_truncated = last > Index::ZERO
             && last == self.log.compacted()
             && self.log.last_generation().round < self.term.0;
-        Some(self.term.durable_at(if may_be_truncated { Index(u64::MAX) } else { last }))
+        Some(self.term.durable_at(if may_be_truncated {
+            Index(u64::MAX)
+        } else {
+            last
+        }))
     }
 
     fn membership(&self) -> &Membership {
@@ -188,18 +224,24 @@ impl Engine for Raft {
 
     fn progress(&self, out: &mut Vec<PeerProgress>) {
         if let State::Leader(leading) = &self.state {
-            let members = leading.peers.iter().filter(|peer| peer.removed_at.is_none());
+            let members = leading
+                .peers
+                .iter()
+                .filter(|peer| peer.removed_at.is_none());
             out.extend(members.map(Peer::report));
         }
     }
 
     fn hears(&self, member: NodeId) -> Option<bool> {
-        let State::Leader(leading) = &self.state else { return None };
+        let State::Leader(leading) = &self.state else {
+            return None;
+        };
         if member == self.node {
             return Some(true);
         }
         let peer = leading.peer(member)?;
-        self.timers.is_replica_reachable(peer.last_response.0, peer.contact.0)
+        self.timers
+            .is_replica_reachable(peer.last_response.0, peer.contact.0)
     }
 
     fn priority(&self) -> u8 {
@@ -219,8 +261,8 @@ impl Engine for Raft {
     }
 
     fn record_down(&mut self, now: Time, member: NodeId) {
-        let is_leader =
-            self.leader == Some(member) && matches!(self.state, State::Follower { following: true });
+        let is_leader = self.leader == Some(member)
+            && matches!(self.state, State::Follower { following: true });
         if is_leader && self.options.lease_drift_ppm_max.is_none() {
             self.timers.record_leader_down(now);
         }
@@ -232,7 +274,8 @@ impl Engine for Raft {
 
     fn hasten_election(&mut self, now: Time, is_first: bool) {
         let has_no_leader = matches!(self.state, State::Follower { following: false });
-        self.timers.campaign_early_if_first(now, is_first && has_no_leader);
+        self.timers
+            .campaign_early_if_first(now, is_first && has_no_leader);
     }
 
     fn check(&self) -> u64 {
@@ -261,22 +304,45 @@ impl Raft {
         }
         let term = message.term;
         match message.body {
-            Body::RequestVote { candidacy, last, last_term } => {
+            Body::RequestVote {
+                candidacy,
+                last,
+                last_term,
+            } => {
                 self.on_request_vote(from, term, candidacy, (last_term, last), effects);
             }
             Body::Vote { pre, granted } => self.on_vote(from, term, pre, granted, effects),
-            Body::Append { prev, prev_generation, commit, round } => {
+            Body::Append {
+                prev,
+                prev_generation,
+                commit,
+                round,
+            } => {
                 if self.accept_leader(from, term, effects) {
                     self.on_append(from, prev, prev_generation, commit, round, entries, effects);
                 }
             }
-            Body::Heartbeat { commit, commit_generation, round } => {
+            Body::Heartbeat {
+                commit,
+                commit_generation,
+                round,
+            } => {
                 if self.accept_leader(from, term, effects) {
                     self.learn_commit(commit, commit_generation, effects);
-                    self.send(from, Body::Heard { round, priority: self.options.priority }, effects);
+                    self.send(
+                        from,
+                        Body::Heard {
+                            round,
+                            priority: self.options.priority,
+                        },
+                        effects,
+                    );
                 }
             }
-            Body::Commit { commit, commit_generation } => {
+            Body::Commit {
+                commit,
+                commit_generation,
+            } => {
                 if self.accept_leader(from, term, effects) {
                     self.learn_commit(commit, commit_generation, effects);
                 }
@@ -291,7 +357,12 @@ impl Raft {
                     self.on_accepted(from, matched, effects);
                 }
             }
-            Body::Rejected { prev, hint, hint_term, round } => {
+            Body::Rejected {
+                prev,
+                hint,
+                hint_term,
+                round,
+            } => {
                 if self.accept_response(from, term, round, effects) {
                     self.on_rejected(from, prev, hint, hint_term);
                 }
@@ -324,11 +395,23 @@ impl Raft {
 
     /// Sends a message in the current term without waiting for a write. The message must not assert durable state.
     pub(crate) fn send(&self, to: NodeId, body: Body, effects: &mut Effects<Message>) {
-        effects.send(to, consensus_api::After::Now, Message { term: self.term, body });
+        effects.send(
+            to,
+            consensus_api::After::Now,
+            Message {
+                term: self.term,
+                body,
+            },
+        );
     }
 
     /// Enters a later term, whose leader is not known yet.
-    pub(crate) fn enter_term(&mut self, term: Term, vote: Option<NodeId>, effects: &mut Effects<Message>) {
+    pub(crate) fn enter_term(
+        &mut self,
+        term: Term,
+        vote: Option<NodeId>,
+        effects: &mut Effects<Message>,
+    ) {
         assert!(term > self.term, "terms only grow");
         self.stop_leading(effects);
         self.term = term;
@@ -342,8 +425,12 @@ impl Raft {
 
     /// Writes term and vote as a single record.
     pub(crate) fn write_hard_state(&mut self, effects: &mut Effects<Message>) {
-        let hard_state = HardState { term: self.term, vote: self.vote };
-        self.log.write(self.timers.now, Op::HardState(hard_state.encode()), effects);
+        let hard_state = HardState {
+            term: self.term,
+            vote: self.vote,
+        };
+        self.log
+            .write(self.timers.now, Op::HardState(hard_state.encode()), effects);
     }
 
     /// Advances the commit index to `index`, unless it is already at least that high.
@@ -353,7 +440,10 @@ impl Raft {
         if is_known {
             return;
         }
-        assert!(index <= self.log.last(), "the commit index does not exceed the last index");
+        assert!(
+            index <= self.log.last(),
+            "the commit index does not exceed the last index"
+        );
         self.commit = index;
         effects.commit(index);
         // Generations never decrease along the log, so no entry of a lower generation can be committed after this entry.
@@ -369,7 +459,17 @@ impl Raft {
 /// Hashes the protocol state, without timestamps, random state and scratch buffers.
 impl Hash for Raft {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { node, initial_members, limits: _, options: _, term, vote, leader, log, .. } = self;
+        let Self {
+            node,
+            initial_members,
+            limits: _,
+            options: _,
+            term,
+            vote,
+            leader,
+            log,
+            ..
+        } = self;
         (node, initial_members, term, vote, leader, log).hash(state);
         (self.commit, self.applied, self.aborted_below).hash(state);
         (&self.state, &self.change, &self.handover).hash(state);

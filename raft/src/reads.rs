@@ -36,9 +36,23 @@ impl Raft {
     /// After starting a transfer, the leader has no lease for the rest of the term, because its `TimeoutNow` may arrive at any later time
     /// (raft-rs#234).
     fn has_lease(&mut self) -> bool {
-        let Self { node, timers, options, membership, commit, handover, state, scratch, .. } = self;
-        let State::Leader(leading) = state else { return false };
-        let Some(lease) = timers.timing.lease(options.lease_drift_ppm_max) else { return false };
+        let Self {
+            node,
+            timers,
+            options,
+            membership,
+            commit,
+            handover,
+            state,
+            scratch,
+            ..
+        } = self;
+        let State::Leader(leading) = state else {
+            return false;
+        };
+        let Some(lease) = timers.timing.lease(options.lease_drift_ppm_max) else {
+            return false;
+        };
         let mut began_transfer = handover.began().is_some();
         began_transfer &= !mutated("raft/lease-after-handing-over");
         if *commit < leading.start || began_transfer {
@@ -47,19 +61,31 @@ impl Raft {
         if mutated("raft/lease-from-the-answer") {
             return self.has_quorum_contact();
         }
-        let confirmed = membership.quorum_reached(scratch, |member| leading.round_of(*node, member));
-        leading.reads.proves_lease(ReadRound(confirmed.unwrap_or_default()), timers.now, lease)
+        let confirmed =
+            membership.quorum_reached(scratch, |member| leading.round_of(*node, member));
+        leading
+            .reads
+            .proves_lease(ReadRound(confirmed.unwrap_or_default()), timers.now, lease)
     }
 
     /// Responds to the reads for which a quorum has confirmed this leader.
     pub(crate) fn complete_reads(&mut self, effects: &mut Effects<Message>) {
-        let Self { node, membership, commit, state: State::Leader(leading), scratch, .. } = self else {
+        let Self {
+            node,
+            membership,
+            commit,
+            state: State::Leader(leading),
+            scratch,
+            ..
+        } = self
+        else {
             return;
         };
         if leading.reads.is_empty() {
             return;
         }
-        let confirmed = membership.quorum_reached(scratch, |member| leading.round_of(*node, member));
+        let confirmed =
+            membership.quorum_reached(scratch, |member| leading.round_of(*node, member));
         let mut confirmed = ReadRound(confirmed.unwrap_or_default());
         if mutated("raft/read-without-a-quorum") {
             confirmed = leading.reads.newest();

@@ -15,15 +15,28 @@ use crate::{Term, membership};
 /// The commit index starts at a safe lower bound: the snapshot, or the watermark, which is written only for entries that are already in the
 /// log. The next leader supplies the actual commit index.
 pub(crate) fn recover(setup: Setup<RaftConfig>, summary: &LogSummary) -> Result<Raft, StartError> {
-    let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
+    let Setup {
+        node,
+        founders: initial_members,
+        now,
+        seed,
+        timing,
+        flow,
+        options,
+    } = setup;
     timing.check()?;
     options.check()?;
     flow.check()?;
     let hard_state = check_log(node, summary)?;
     let snapshot = summary.snapshot_index();
-    let commit = summary.watermark.min(summary.last()).max(snapshot).max(summary.compacted);
+    let commit = summary
+        .watermark
+        .min(summary.last())
+        .max(snapshot)
+        .max(summary.compacted);
     let log = TrackedLog::recover(summary.clone(), commit);
-    let membership = membership::active(&log, &initial_members).map_err(|problem| refuse(node, problem))?;
+    let membership =
+        membership::active(&log, &initial_members).map_err(|problem| refuse(node, problem))?;
     let aborted_below = log.generation_at(commit).unwrap_or_default();
     let mut raft = Raft {
         node,
@@ -63,7 +76,10 @@ fn check_log(node: NodeId, summary: &LogSummary) -> Result<HardState, StartError
     let mut generation = summary.compacted_generation;
     for run in summary.runs() {
         if run.first != next {
-            return Err(refuse(node, format!("entry {next} is missing, and Raft's log has no holes")));
+            return Err(refuse(
+                node,
+                format!("entry {next} is missing, and Raft's log has no holes"),
+            ));
         }
         // Adjacent runs have different generations, so only the first run may continue the generation of the compacted prefix.
         let continues = run.generation == generation && run.first == summary.compacted.next();
@@ -74,14 +90,26 @@ fn check_log(node: NodeId, summary: &LogSummary) -> Result<HardState, StartError
         generation = run.generation;
     }
     if Term(generation.round) > hard_state.term {
-        return Err(refuse(node, format!("its last entry is of a later term than {:?}", hard_state.term)));
+        return Err(refuse(
+            node,
+            format!(
+                "its last entry is of a later term than {:?}",
+                hard_state.term
+            ),
+        ));
     }
     let snapshot = summary.snapshot_index();
     if snapshot >= next {
-        return Err(refuse(node, format!("the log ends before its snapshot, which covers entry {snapshot}")));
+        return Err(refuse(
+            node,
+            format!("the log ends before its snapshot, which covers entry {snapshot}"),
+        ));
     }
     if summary.compacted > snapshot {
-        return Err(refuse(node, format!("entries after the snapshot at {snapshot} are compacted")));
+        return Err(refuse(
+            node,
+            format!("entries after the snapshot at {snapshot} are compacted"),
+        ));
     }
     Ok(hard_state)
 }

@@ -3,8 +3,8 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    After, Effects, Entry, EntryKind, EntryRange, Generation, Index, NodeId, Outcome, ReadRound, Refusal,
-    Sent, Time, TrackedLog, UnhashedTime,
+    After, Effects, Entry, EntryKind, EntryRange, Generation, Index, NodeId, Outcome, ReadRound,
+    Refusal, Sent, Time, TrackedLog, UnhashedTime,
 };
 
 use crate::log::RaftLog as _;
@@ -32,18 +32,25 @@ impl Leadership {
 
 impl Raft {
     pub(crate) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Peer> {
-        if let State::Leader(leading) = &mut self.state { leading.peer_mut(id) } else { None }
+        if let State::Leader(leading) = &mut self.state {
+            leading.peer_mut(id)
+        } else {
+            None
+        }
     }
 
     /// Appends a proposed entry. The leader replicates the entry in parallel with its own disk write (thesis, section 10.2.1).
     pub(crate) fn on_propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
         let proposal = entry.proposal;
         // Reject proposals during a leadership transfer, or the target might never catch up (thesis, section 3.10).
-        let accepts_proposals = matches!(self.state, State::Leader(_)) && !self.handover.is_in_progress();
+        let accepts_proposals =
+            matches!(self.state, State::Leader(_)) && !self.handover.is_in_progress();
         let outcome = if !accepts_proposals {
             Outcome::Refused(Refusal::NotLeader)
         } else if entry.kind == EntryKind::Membership {
-            Outcome::Refused(Refusal::Invalid("a membership is changed by asking for the change"))
+            Outcome::Refused(Refusal::Invalid(
+                "a membership is changed by asking for the change",
+            ))
         } else {
             entry.generation = self.generation();
             entry.index = self.log.last().next();
@@ -64,7 +71,17 @@ impl Raft {
 
     /// Sends an append to each peer whose flow control allows it, or requests a snapshot for the peer.
     fn send_entries(&mut self, effects: &mut Effects<Message>) {
-        let Self { term, log, commit, limits, state: State::Leader(leading), .. } = self else { return };
+        let Self {
+            term,
+            log,
+            commit,
+            limits,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
         let round = leading.reads.newest();
         for peer in &mut leading.peers {
             if !peer.may_send(log.last(), limits) {
@@ -77,7 +94,11 @@ impl Raft {
             };
             if peer.next <= log.last() {
                 let bytes_max = limits.frame_bytes_max;
-                let range = EntryRange { first: peer.next, last: log.last(), bytes_max };
+                let range = EntryRange {
+                    first: peer.next,
+                    last: log.last(),
+                    bytes_max,
+                };
                 effects.send_entries(peer.id, message, range);
                 peer.is_send_pending = true;
             } else {
@@ -90,11 +111,23 @@ impl Raft {
 
     /// Sends the commit index to the peers that did not receive it with an append.
     pub(crate) fn send_commit(&mut self, effects: &mut Effects<Message>) {
-        let Self { term, log, commit, state: State::Leader(leading), .. } = self else { return };
+        let Self {
+            term,
+            log,
+            commit,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
         for peer in &mut leading.peers {
             if let Some((commit, commit_generation)) = unsent_commit(log, *commit, peer) {
                 peer.commit_sent = commit;
-                let body = Body::Commit { commit, commit_generation };
+                let body = Body::Commit {
+                    commit,
+                    commit_generation,
+                };
                 effects.send(peer.id, After::Now, Message { term: *term, body });
             }
         }
@@ -106,7 +139,10 @@ impl Raft {
             && peer.is_send_pending
         {
             peer.is_send_pending = false;
-            assert_eq!(sent.first, peer.next, "the sent entries begin at the requested index");
+            assert_eq!(
+                sent.first, peer.next,
+                "the sent entries begin at the requested index"
+            );
             peer.record_sent(sent.last, sent.bytes);
         }
     }
@@ -142,10 +178,23 @@ impl Raft {
         {
             *waiting = false;
         }
-        let Self { term, log, commit, state: State::Leader(leading), .. } = self else { return };
+        let Self {
+            term,
+            log,
+            commit,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
         let round = leading.reads.newest();
         if let Some(peer) = leading.peer(id) {
-            effects.send(id, After::Now, heartbeat_message(*term, log, *commit, peer, round));
+            effects.send(
+                id,
+                After::Now,
+                heartbeat_message(*term, log, *commit, peer, round),
+            );
         }
     }
 
@@ -163,11 +212,15 @@ impl Raft {
             self.learn_term(term, effects);
         }
         let (now, current) = (self.timers.now, self.term);
-        let State::Leader(leading) = &mut self.state else { return false };
+        let State::Leader(leading) = &mut self.state else {
+            return false;
+        };
         let newest = leading.reads.newest();
         let mut is_of_this_term = term == current;
         is_of_this_term |= mutated("raft/ack-of-another-term");
-        let Some(peer) = leading.peer_mut(from).filter(|_| is_of_this_term) else { return false };
+        let Some(peer) = leading.peer_mut(from).filter(|_| is_of_this_term) else {
+            return false;
+        };
         (peer.contact, peer.last_response) = (UnhashedTime(now), UnhashedTime(now));
         if round > peer.round {
             peer.round = round.min(newest);
@@ -177,7 +230,12 @@ impl Raft {
     }
 
     /// Handles a peer's acknowledgement that it has durably stored the log up to `matched`.
-    pub(crate) fn on_accepted(&mut self, from: NodeId, matched: Index, effects: &mut Effects<Message>) {
+    pub(crate) fn on_accepted(
+        &mut self,
+        from: NodeId,
+        matched: Index,
+        effects: &mut Effects<Message>,
+    ) {
         let (last, compacted) = (self.log.last(), self.log.compacted());
         if matched > last {
             return; // a correct peer never sends this acknowledgement
@@ -198,7 +256,9 @@ impl Raft {
     /// (thesis, end of section 3.5).
     pub(crate) fn on_rejected(&mut self, from: NodeId, prev: Index, hint: Index, hint_term: Term) {
         let (found, _) = self.log.find_conflict_hint(hint, hint_term);
-        let Some(peer) = self.peer_mut(from) else { return };
+        let Some(peer) = self.peer_mut(from) else {
+            return;
+        };
         let current = match peer.state {
             ProgressState::Probe { .. } => prev == peer.next.prev(),
             ProgressState::Replicate(_) => prev > peer.matched,
@@ -217,9 +277,20 @@ impl Raft {
         priority: u8,
         effects: &mut Effects<Message>,
     ) {
-        let Self { term, log, commit, state: State::Leader(leading), .. } = self else { return };
+        let Self {
+            term,
+            log,
+            commit,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
         let round = leading.reads.newest();
-        let Some(peer) = leading.peer_mut(from) else { return };
+        let Some(peer) = leading.peer_mut(from) else {
+            return;
+        };
         peer.priority = priority;
         if !std::mem::take(&mut peer.stalled) {
             return;
@@ -261,18 +332,39 @@ impl Raft {
     }
 
     fn send_heartbeats(&mut self, effects: &mut Effects<Message>) {
-        let Self { term, log, commit, state: State::Leader(leading), .. } = self else { return };
+        let Self {
+            term,
+            log,
+            commit,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
         let round = leading.reads.newest();
         leading.reads.was_asked(round);
         for peer in &mut leading.peers {
-            effects.send(peer.id, After::Now, heartbeat_message(*term, log, *commit, peer, round));
+            effects.send(
+                peer.id,
+                After::Now,
+                heartbeat_message(*term, log, *commit, peer, round),
+            );
             peer.commit_sent = peer.matched.min(*commit);
         }
     }
 
     /// Returns whether this member is the leader and has had contact with a quorum within the minimum election timeout.
     pub(crate) fn has_quorum_contact(&mut self) -> bool {
-        let Self { node, timers, membership, state: State::Leader(leading), scratch, .. } = self else {
+        let Self {
+            node,
+            timers,
+            membership,
+            state: State::Leader(leading),
+            scratch,
+            ..
+        } = self
+        else {
             return false;
         };
         let contact = |member| {
@@ -288,11 +380,25 @@ impl Raft {
     /// Returns whether the followers have uncommitted entries that need only the leader's own write to reach a quorum. That is rare, because
     /// the leader's write usually completes first.
     pub(crate) fn may_commit_more(&self) -> bool {
-        let Self { node, commit, membership, state: State::Leader(leading), .. } = self else { return false };
-        if membership.voters().len() > 1 && leading.peers.iter().all(|peer| peer.matched <= *commit) {
+        let Self {
+            node,
+            commit,
+            membership,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return false;
+        };
+        if membership.voters().len() > 1 && leading.peers.iter().all(|peer| peer.matched <= *commit)
+        {
             return false; // the common case
         }
-        let has_more = |member| leading.peer(member).is_some_and(|peer| peer.matched > *commit);
+        let has_more = |member| {
+            leading
+                .peer(member)
+                .is_some_and(|peer| peer.matched > *commit)
+        };
         membership.quorum_holds(|member| member == *node || has_more(member))
     }
 
@@ -301,7 +407,17 @@ impl Raft {
     /// Entries of earlier terms are never committed by counting replicas (thesis, section 3.6.2 and figure 3.7). The leader counts itself
     /// only up to its own durable index.
     pub(crate) fn advance_leader_commit(&mut self, effects: &mut Effects<Message>) {
-        let Self { node, log, membership, state: State::Leader(leading), scratch, .. } = self else { return };
+        let Self {
+            node,
+            log,
+            membership,
+            state: State::Leader(leading),
+            scratch,
+            ..
+        } = self
+        else {
+            return;
+        };
         let durable_index = |member| {
             if member == *node {
                 if mutated("raft/own-disk-taken-for-granted") {
@@ -311,7 +427,10 @@ impl Raft {
             }
             leading.peer(member).map_or(0, |peer| peer.matched.0)
         };
-        let Some(quorum_index) = membership.quorum_reached(scratch, durable_index).map(Index) else { return };
+        let Some(quorum_index) = membership.quorum_reached(scratch, durable_index).map(Index)
+        else {
+            return;
+        };
         let mut is_of_this_term = quorum_index >= leading.start;
         is_of_this_term |= mutated("raft/commit-of-an-earlier-term");
         if is_of_this_term {
@@ -331,13 +450,24 @@ fn append_message(
 ) -> Option<Message> {
     let prev = peer.next.prev();
     let prev_generation = log.generation_at(prev)?;
-    Some(Message { term, body: Body::Append { prev, prev_generation, commit, round } })
+    Some(Message {
+        term,
+        body: Body::Append {
+            prev,
+            prev_generation,
+            commit,
+            round,
+        },
+    })
 }
 
 /// Returns the commit index capped at the peer's match index, with the generation of that entry.
 fn commit_known_to(log: &TrackedLog, commit: Index, peer: &Peer) -> (Index, Generation) {
     let commit = commit.min(peer.matched);
-    log.generation_at(commit).map_or((Index::ZERO, Generation::ZERO), |generation| (commit, generation))
+    log.generation_at(commit)
+        .map_or((Index::ZERO, Generation::ZERO), |generation| {
+            (commit, generation)
+        })
 }
 
 pub(crate) fn heartbeat_message(
@@ -348,11 +478,22 @@ pub(crate) fn heartbeat_message(
     round: ReadRound,
 ) -> Message {
     let (commit, commit_generation) = commit_known_to(log, commit, peer);
-    Message { term, body: Body::Heartbeat { commit, commit_generation, round } }
+    Message {
+        term,
+        body: Body::Heartbeat {
+            commit,
+            commit_generation,
+            round,
+        },
+    }
 }
 
 /// Returns the commit index to send to `peer`, unless the peer already has it or a pending append will carry it.
-pub(crate) fn unsent_commit(log: &TrackedLog, commit: Index, peer: &Peer) -> Option<(Index, Generation)> {
+pub(crate) fn unsent_commit(
+    log: &TrackedLog,
+    commit: Index,
+    peer: &Peer,
+) -> Option<(Index, Generation)> {
     if commit <= peer.commit_sent || peer.is_send_pending {
         return None;
     }

@@ -25,8 +25,14 @@ impl Raft {
         // Acknowledge now, so that the leader need not wait for the sender's report. Committed entries match every leader's log (leader
         // completeness).
         if self.leader == Some(from) && matches!(self.state, State::Follower { .. }) {
-            let body = Body::Accepted { matched: self.commit, round: ReadRound::default() };
-            let accepted = Message { term: self.term, body };
+            let body = Body::Accepted {
+                matched: self.commit,
+                round: ReadRound::default(),
+            };
+            let accepted = Message {
+                term: self.term,
+                body,
+            };
             effects.send(from, After::Durable(effects.newest_write()), accepted);
         }
     }
@@ -45,7 +51,8 @@ impl Raft {
             if matches!(self.state, State::Leader(_)) {
                 self.step_down(effects); // a leader that lacks committed entries is stale
             }
-            self.log.write(now, Op::TruncateFrom(self.commit.next()), effects);
+            self.log
+                .write(now, Op::TruncateFrom(self.commit.next()), effects);
         }
         self.log.compact(now, mark.clone(), index, effects);
         self.refresh_membership(effects);
@@ -57,7 +64,9 @@ impl Raft {
     /// Handles the end of a snapshot transfer, which failed if `upto` is `None`. Success is not an acknowledgement, so the leader probes
     /// the peer.
     pub(crate) fn on_snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
-        let Some(peer) = self.peer_mut(to) else { return };
+        let Some(peer) = self.peer_mut(to) else {
+            return;
+        };
         if matches!(peer.state, ProgressState::Snapshot) {
             match upto {
                 Some(upto) => peer.become_probe(upto.next(), false),

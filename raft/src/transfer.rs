@@ -24,8 +24,12 @@ impl Raft {
         effects: &mut Effects<Message>,
     ) {
         let request = TransferRequest::new(proposal, to);
-        let (target, now) = (self.admit_transfer(request), (self.timers.now, &self.timers.timing));
-        self.handover.on_request(request, self.generation(), target, now, effects);
+        let (target, now) = (
+            self.admit_transfer(request),
+            (self.timers.now, &self.timers.timing),
+        );
+        self.handover
+            .on_request(request, self.generation(), target, now, effects);
     }
 
     /// Checks that this member is a leader that can start a transfer now, and returns the target.
@@ -34,28 +38,57 @@ impl Raft {
             return Err(Refusal::NotLeader);
         }
         let is_open = self.change.is_in_progress() || self.is_membership_uncommitted();
-        self.handover.check_idle(self.are_voters_changing(), is_open)?;
-        request.transfer_target(|node| self.membership.voters().contains(&node), || self.transfer_target())
+        self.handover
+            .check_idle(self.are_voters_changing(), is_open)?;
+        request.transfer_target(
+            |node| self.membership.voters().contains(&node),
+            || self.transfer_target(),
+        )
     }
 
     /// Sends `TimeoutNow` once the target's log is up to date, or aborts a failed transfer. Called at the end of every step.
     pub(crate) fn drive_transfer(&mut self, effects: &mut Effects<Message>) {
-        let Self { handover, membership, log, state: State::Leader(leading), .. } = self else { return };
-        if handover.has_failed(self.timers.now, |target| membership.voters().contains(&target), effects) {
+        let Self {
+            handover,
+            membership,
+            log,
+            state: State::Leader(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
+        if handover.has_failed(
+            self.timers.now,
+            |target| membership.voters().contains(&target),
+            effects,
+        ) {
             if !membership.is_voter(self.node) {
                 self.step_down(effects);
             }
             return;
         }
         let is_complete = |target| {
-            let mut has_all = leading.peer(target).is_some_and(|peer| peer.matched == log.last());
+            let mut has_all = leading
+                .peer(target)
+                .is_some_and(|peer| peer.matched == log.last());
             has_all |= mutated("raft/transfer-to-an-incomplete-log");
             has_all
         };
         if let Some(target) = handover.ask(is_complete) {
-            effects.send(target, After::Now, Message { term: self.term, body: Body::TimeoutNow });
+            effects.send(
+                target,
+                After::Now,
+                Message {
+                    term: self.term,
+                    body: Body::TimeoutNow,
+                },
+            );
             if mutated("raft/transfer-done-once-requested") {
-                handover.take_request().into_iter().for_each(|it| it.end(self.node, target, effects));
+                handover
+                    .take_request()
+                    .into_iter()
+                    .for_each(|it| it.end(self.node, target, effects));
             }
         }
     }
@@ -63,13 +96,18 @@ impl Raft {
     /// Schedules a resend of a possibly lost `TimeoutNow`, or starts a transfer to a higher-priority voter that has caught up. Called with
     /// each heartbeat.
     pub(crate) fn retry_or_start_transfer(&mut self) {
-        let State::Leader(leading) = &self.state else { return };
+        let State::Leader(leading) = &self.state else {
+            return;
+        };
         if self.handover.is_in_progress() {
             return self.handover.ask_again();
         }
         let (now, timing) = (self.timers.now, &self.timers.timing);
         let retry_after = timing.election_timeout_max * RETRY_TIMEOUTS;
-        let is_backing_off = self.handover.began().is_some_and(|began| now.since(began) < retry_after);
+        let is_backing_off = self
+            .handover
+            .began()
+            .is_some_and(|began| now.since(began) < retry_after);
         if is_backing_off
             || self.change.is_in_progress()
             || self.membership.is_joint()
@@ -79,7 +117,9 @@ impl Raft {
         }
         let (own_priority, last) = (self.options.priority, self.log.last());
         let is_preferred = |peer: &Peer| peer.priority > own_priority && peer.matched == last;
-        let target = self.transfer_target().filter(|target| leading.peer(*target).is_some_and(is_preferred));
+        let target = self
+            .transfer_target()
+            .filter(|target| leading.peer(*target).is_some_and(is_preferred));
         if let Some(target) = target {
             self.handover.begin(target, now, timing);
         }

@@ -27,16 +27,36 @@ impl Keepers {
         node: impl Into<NodeId>,
         members: impl IntoIterator<Item = N>,
     ) -> Self {
-        let RegistersConfig { cluster, node, members, retry_after, deadline } =
-            RegistersConfig::new(cluster, node, members);
-        Self { cluster, node, members, times: Timeouts { retry_after, deadline } }
+        let RegistersConfig {
+            cluster,
+            node,
+            members,
+            retry_after,
+            deadline,
+        } = RegistersConfig::new(cluster, node, members);
+        Self {
+            cluster,
+            node,
+            members,
+            times: Timeouts {
+                retry_after,
+                deadline,
+            },
+        }
     }
 }
 
 impl From<Keepers> for RegistersConfig {
     fn from(keepers: Keepers) -> Self {
-        let Keepers { cluster, node, members, times } = keepers;
-        Self::new(&cluster, node, members).retry_after(times.retry_after).deadline(times.deadline)
+        let Keepers {
+            cluster,
+            node,
+            members,
+            times,
+        } = keepers;
+        Self::new(&cluster, node, members)
+            .retry_after(times.retry_after)
+            .deadline(times.deadline)
     }
 }
 

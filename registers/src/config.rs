@@ -38,6 +38,11 @@ impl RegistersConfig {
         members: impl IntoIterator<Item = N>,
     ) -> Self {
         let members = members.into_iter().map(Into::into).collect();
-        Self { cluster: cluster.to_owned(), node: node.into(), members, ..Self::default() }
+        Self {
+            cluster: cluster.to_owned(),
+            node: node.into(),
+            members,
+            ..Self::default()
+        }
     }
 }

@@ -9,8 +9,9 @@ use std::task::{Context, Poll};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use consensus_api::internal::lock;
 use consensus_api::{
-    After, Clock, DiskSpace, Effects, Frame, LogStorage, Message as _, MessageError, NodeId, Outgoing,
-    PeerConnection, SendError, StorageError, StoreId, Time, Timer, Transport, TransportEvent,
+    After, Clock, DiskSpace, Effects, Frame, LogStorage, Message as _, MessageError, NodeId,
+    Outgoing, PeerConnection, SendError, StorageError, StoreId, Time, Timer, Transport,
+    TransportEvent,
 };
 use node::{WritePipeline, caught};
 use paxos::register::{
@@ -168,7 +169,11 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         let (now, mut progressed) = (self.clock.now(), false);
         self.update_disk_space();
         // Backpressure: while the log is behind, requests and frames wait in their bounded queues.
-        let limit = if self.writes.is_behind() { 0 } else { BATCH_MAX };
+        let limit = if self.writes.is_behind() {
+            0
+        } else {
+            BATCH_MAX
+        };
         for _ in 0..limit.min(REQUESTS_MAX.saturating_sub(self.waiting.len())) {
             match self.requests.poll_recv(cx) {
                 Poll::Ready(Some(call)) => self.on_request(now, call),
@@ -178,7 +183,9 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
             progressed = true;
         }
         for _ in 0..limit {
-            let Poll::Ready(event) = self.transport.poll_arrival(cx) else { break };
+            let Poll::Ready(event) = self.transport.poll_arrival(cx) else {
+                break;
+            };
             match event {
                 TransportEvent::Frame { from, frame } => self.on_frame(now, from, frame),
                 TransportEvent::Refused { reason, .. } => {
@@ -212,24 +219,48 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     }
 
     fn on_request(&mut self, now: Time, call: Call) {
-        let Call { key, id, again, change, response } = call;
+        let Call {
+            key,
+            id,
+            again,
+            change,
+            response,
+        } = call;
         self.update_disk_space(); // space may have been freed since this iteration began
         if self.disk_space != DiskSpace::Ample {
             // A retry may have taken effect in an earlier attempt.
-            let error = if again { RegisterError::Unknown } else { RegisterError::StorageFull };
+            let error = if again {
+                RegisterError::Unknown
+            } else {
+                RegisterError::StorageFull
+            };
             return drop(response.send(Err(error))); // the caller may have been cancelled
         }
         self.last_request += 1;
         let request = RequestId(self.last_request);
         self.waiting.insert(request, response);
-        self.core.request(now, key, Request { request, id, again, change }, &mut self.effects);
+        self.core.request(
+            now,
+            key,
+            Request {
+                request,
+                id,
+                again,
+                change,
+            },
+            &mut self.effects,
+        );
     }
 
     fn on_frame(&mut self, now: Time, from: NodeId, frame: Frame) {
         match decode_frame(frame.head) {
             // Drop the message. There is no space for its journal entry, and every later write would wait behind that entry.
-            Ok((_, message)) if self.disk_space == DiskSpace::Spent && may_write_entry(&message.body) => {}
-            Ok((store, message)) => self.core.message(now, (from, store), message, &mut self.effects),
+            Ok((_, message))
+                if self.disk_space == DiskSpace::Spent && may_write_entry(&message.body) => {}
+            Ok((store, message)) => {
+                self.core
+                    .message(now, (from, store), message, &mut self.effects)
+            }
             Err(error) => self.warn_once(format!("node {from} sent an invalid frame: {error}")),
         }
     }
@@ -240,7 +271,9 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
         }
         for outgoing in std::mem::take(&mut self.effects.sends) {
             match outgoing.after {
-                After::Durable(seq) if !self.writes.is_durable(seq) => self.writes.hold(seq, outgoing),
+                After::Durable(seq) if !self.writes.is_durable(seq) => {
+                    self.writes.hold(seq, outgoing)
+                }
                 _ => self.send(outgoing),
             }
         }
@@ -280,9 +313,14 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
     fn send(&mut self, Outgoing { to, message, .. }: Outgoing<Message>) {
         self.scratch.put_u128_le(self.store.0);
         message.encode(&mut self.scratch);
-        let frame = Frame { head: self.scratch.split().freeze(), body: Bytes::new() };
+        let frame = Frame {
+            head: self.scratch.split().freeze(),
+            body: Bytes::new(),
+        };
         if self.transport.send(to, message.lane(), frame) == Err(SendError::TooLarge) {
-            self.warn_once(format!("a frame was dropped: it is larger than node {to} accepts"));
+            self.warn_once(format!(
+                "a frame was dropped: it is larger than node {to} accepts"
+            ));
         }
     }
 
@@ -300,7 +338,10 @@ fn write_error(error: StorageError) -> Stop {
 
 /// Returns true if this message may make the receiver write a journal entry.
 const fn may_write_entry(body: &Body) -> bool {
-    matches!(body, Body::Prepare | Body::Promise(_) | Body::Accept(_) | Body::Seen(_) | Body::Supply { .. })
+    matches!(
+        body,
+        Body::Prepare | Body::Promise(_) | Body::Accept(_) | Body::Seen(_) | Body::Supply { .. }
+    )
 }
 
 /// Decodes a frame into the sender's store id and the message.

@@ -48,8 +48,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use consensus_api::{
-    Clock, ClusterName, EngineName, Identity, Incarnation, LogReader, LogStorage, Membership, PeerConnection,
-    StartError, StoreId, Transport,
+    Clock, ClusterName, EngineName, Identity, Incarnation, LogReader, LogStorage, Membership,
+    PeerConnection, StartError, StoreId, Transport,
 };
 use paxos::register::Registers as Core;
 use thiserror::Error;
@@ -115,7 +115,9 @@ pub enum RegisterError {
     },
     /// This node's disk is full. **The request did not take effect.** The node keeps running, and accepts requests again once there is free
     /// space. Other nodes may be able to execute the request.
-    #[error("the disk of this node is full; it did not happen, free disk space or use another node")]
+    #[error(
+        "the disk of this node is full; it did not happen, free disk space or use another node"
+    )]
     StorageFull,
     /// The node has stopped, and a request in progress **may have taken effect**. [`Registers::stopped`] returns the cause. Restart the node.
     #[error("the node has stopped; requests in progress may have taken effect")]
@@ -142,22 +144,44 @@ impl Registers {
     ) -> Result<Self, StartError> {
         let config = config.into();
         config.check()?;
-        let RegistersConfig { cluster, node, members, retry_after, deadline } = config;
+        let RegistersConfig {
+            cluster,
+            node,
+            members,
+            retry_after,
+            deadline,
+        } = config;
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
+        let cluster =
+            ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
         let wrong = |problem| Err(StartError::Members { node, problem });
         let Ok(membership) = Membership::of_voters(members) else {
             return wrong("there are too many members; 3 or 5 are usual, 1024 the most");
         };
         if !membership.is_voter(node) {
-            return wrong("it is not among the members; the list names every member, this one included");
+            return wrong(
+                "it is not among the members; the list names every member, this one included",
+            );
         }
         let (incarnation, seed) = (Incarnation(random_u64()?), random_u64()?);
-        let mut identity = Identity { cluster, node, engine: NAME, store: StoreId::default(), incarnation };
+        let mut identity = Identity {
+            cluster,
+            node,
+            engine: NAME,
+            store: StoreId::default(),
+            incarnation,
+        };
         let recovered = log.attach(&identity)?;
         identity.store = recovered.store;
-        recovered.notes.iter().for_each(|warning| tracing::warn!(node = node.0, "{warning}"));
-        let recorded = recovered.outline.snapshot.as_ref().map(|mark| &mark.membership);
+        recovered
+            .notes
+            .iter()
+            .for_each(|warning| tracing::warn!(node = node.0, "{warning}"));
+        let recorded = recovered
+            .outline
+            .snapshot
+            .as_ref()
+            .map(|mark| &mark.membership);
         if recorded.is_some_and(|recorded| !recorded.has_same_members(&membership)) {
             return wrong(
                 "its log was created with other members, and the members cannot change; name the former ones",
@@ -165,12 +189,35 @@ impl Registers {
         }
         let (first, last) = (recovered.outline.compacted.next(), recovered.outline.last());
         let entries = log.reader().read(first..last.next(), usize::MAX).await?;
-        let start = (Timeouts { retry_after, deadline }, clock.now(), seed);
-        let core = Core::recover((node, recovered.store), membership, (&recovered.outline, &entries), start);
-        let core = core.map_err(|error| StartError::Log { node, problem: error.to_string() })?;
+        let start = (
+            Timeouts {
+                retry_after,
+                deadline,
+            },
+            clock.now(),
+            seed,
+        );
+        let core = Core::recover(
+            (node, recovered.store),
+            membership,
+            (&recovered.outline, &entries),
+            start,
+        );
+        let core = core.map_err(|error| StartError::Log {
+            node,
+            problem: error.to_string(),
+        })?;
         transport.attach(&identity)?;
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
-        let driver = Driver::new(core, node, recovered.store, log, transport, Arc::new(clock), receiver);
+        let driver = Driver::new(
+            core,
+            node,
+            recovered.store,
+            log,
+            transport,
+            Arc::new(clock),
+            receiver,
+        );
         let status = driver.status();
         runtime.spawn(driver.run());
         Ok(Self { requests, status })
@@ -204,8 +251,13 @@ impl Registers {
     ///
     /// # Errors
     /// [`RegisterError`]. To be able to retry the change after [`RegisterError::Unknown`], use [`change_with_id`](Self::change_with_id).
-    pub async fn change(&self, key: impl Into<Bytes>, change: Change) -> Result<Answer, RegisterError> {
-        self.change_with_id(key, Self::new_change_id()?, change).await
+    pub async fn change(
+        &self,
+        key: impl Into<Bytes>,
+        change: Change,
+    ) -> Result<Answer, RegisterError> {
+        self.change_with_id(key, Self::new_change_id()?, change)
+            .await
     }
 
     /// Changes a register, with an idempotency key: an id that the caller drew with [`new_change_id`](Self::new_change_id) and has used
@@ -248,12 +300,23 @@ impl Registers {
         change: Change,
     ) -> Result<Answer, RegisterError> {
         check("the key", key.len(), KEY_BYTES_MAX)?;
-        if let Change::Init(value) | Change::Put(value) | Change::CompareAndSet { value, .. } = &change {
+        if let Change::Init(value) | Change::Put(value) | Change::CompareAndSet { value, .. } =
+            &change
+        {
             check("the value", value.len(), VALUE_BYTES_MAX)?;
         }
         let (response, receiver) = oneshot::channel();
-        let call = Call { key, id, again, change, response };
-        self.requests.send(call).await.map_err(|_| RegisterError::Stopped)?;
+        let call = Call {
+            key,
+            id,
+            again,
+            change,
+            response,
+        };
+        self.requests
+            .send(call)
+            .await
+            .map_err(|_| RegisterError::Stopped)?;
         receiver.await.unwrap_or(Err(RegisterError::Stopped))
     }
 
@@ -262,7 +325,8 @@ impl Registers {
     /// # Errors
     /// [`RegisterError`]. A read changes nothing, and can always be retried.
     pub async fn read(&self, key: impl Into<Bytes>) -> Result<Answer, RegisterError> {
-        self.change_with_id(key, ChangeId::default(), Change::Read).await
+        self.change_with_id(key, ChangeId::default(), Change::Read)
+            .await
     }
 
     /// Returns a new random id for a change.
@@ -277,7 +341,15 @@ impl Registers {
 }
 
 const fn check(what: &'static str, bytes: usize, bytes_max: usize) -> Result<(), RegisterError> {
-    if bytes > bytes_max { Err(RegisterError::TooLarge { what, bytes, bytes_max }) } else { Ok(()) }
+    if bytes > bytes_max {
+        Err(RegisterError::TooLarge {
+            what,
+            bytes,
+            bytes_max,
+        })
+    } else {
+        Ok(())
+    }
 }
 
 fn random_u64() -> Result<u64, StartError> {

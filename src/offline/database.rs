@@ -27,7 +27,10 @@ pub struct DatabaseCopy {
 impl DatabaseCopy {
     /// Describes a copy of the state directory `from`, which is only read. The directory `to` must be missing or empty.
     pub fn new(from: impl Into<PathBuf>, to: impl Into<PathBuf>) -> Self {
-        Self { from: from.into(), to: to.into() }
+        Self {
+            from: from.into(),
+            to: to.into(),
+        }
     }
 
     /// Returns whether `directory` holds the database of a state on disk.
@@ -39,7 +42,8 @@ impl DatabaseCopy {
     pub(super) fn check(&self) -> Result<(), OfflineError> {
         names_in(&self.from)?;
         if !Self::holds_database(&self.from) {
-            let problem = "holds no database; name the survivor's state directory, which contains db-N";
+            let problem =
+                "holds no database; name the survivor's state directory, which contains db-N";
             return Err(OfflineError::directory(&self.from, problem));
         }
         check_empty(&self.to)
@@ -50,7 +54,10 @@ impl DatabaseCopy {
         durable::create_directory(&self.to, Access::OwnerOnly).map_err(storage_error)?;
         let incomplete = self.to.join(INCOMPLETE);
         let names = names_in(&self.from)?;
-        for name in names.iter().filter(|name| has_prefix(name, DATABASE) || has_prefix(name, RECEIVED)) {
+        for name in names
+            .iter()
+            .filter(|name| has_prefix(name, DATABASE) || has_prefix(name, RECEIVED))
+        {
             copy_tree(&self.from.join(name), &incomplete)?;
             durable::rename(&incomplete, &self.to.join(name)).map_err(storage_error)?;
         }
@@ -66,15 +73,17 @@ fn has_prefix(name: &OsString, prefix: &str) -> bool {
 fn copy_tree(from: &Path, to: &Path) -> Result<(), StorageError> {
     if from.is_dir() {
         durable::create_directory(to, Access::OwnerOnly).map_err(storage_error)?;
-        names_in(from)?.iter().try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
+        names_in(from)?
+            .iter()
+            .try_for_each(|name| copy_tree(&from.join(name), &to.join(name)))?;
         return durable::sync_directory(to).map_err(storage_error);
     }
     let mut original = File::open(from).map_err(StorageError::io("cannot read", from))?;
     let mut options = File::options();
     std::os::unix::fs::OpenOptionsExt::mode(options.write(true).create_new(true), 0o600);
-    let copied = options
-        .open(to)
-        .and_then(|mut copy| io::copy(&mut original, &mut copy).and_then(|_| durable::sync_all(&copy)));
+    let copied = options.open(to).and_then(|mut copy| {
+        io::copy(&mut original, &mut copy).and_then(|_| durable::sync_all(&copy))
+    });
     copied.map_err(StorageError::io("cannot copy to", to))
 }
 

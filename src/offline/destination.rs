@@ -16,20 +16,24 @@ use crate::offline::new_member::NewMember;
 /// # Errors
 /// [`OfflineError`] with the name of a file in the directory.
 pub fn check_empty(directory: &Path) -> Result<(), OfflineError> {
-    let counts = |name: &OsString| name != "lost+found" && !name.as_encoded_bytes().starts_with(b".");
+    let counts =
+        |name: &OsString| name != "lost+found" && !name.as_encoded_bytes().starts_with(b".");
     match names_in(directory)?.into_iter().filter(counts).min() {
         None => Ok(()),
         Some(name) => Err(OfflineError::directory(
             directory,
-            format!("is not empty: it contains {}; choose an empty or a new directory", name.display()),
+            format!(
+                "is not empty: it contains {}; choose an empty or a new directory",
+                name.display()
+            ),
         )),
     }
 }
 
 /// Returns the names in a directory. A missing directory has none.
 pub(super) fn names_in(directory: &Path) -> Result<Vec<OsString>, StorageError> {
-    let names =
-        fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
+    let names = fs::read_dir(directory)
+        .and_then(|entries| entries.map(|entry| Ok(entry?.file_name())).collect());
     match names {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         names => names.map_err(StorageError::io("cannot list", directory)),
@@ -48,12 +52,23 @@ pub(super) struct Destination {
 impl Destination {
     /// Records the content of the directory `path`, which may be missing.
     pub(super) fn new(path: &Path) -> Result<Self, StorageError> {
-        let missing = path.ancestors().take_while(|path| !path.exists()).map(Path::to_owned).collect();
-        Ok(Self { path: path.to_owned(), before: Some(names_in(path)?), missing })
+        let missing = path
+            .ancestors()
+            .take_while(|path| !path.exists())
+            .map(Path::to_owned)
+            .collect();
+        Ok(Self {
+            path: path.to_owned(),
+            before: Some(names_in(path)?),
+            missing,
+        })
     }
 
     /// Opens the log of `member`. An empty log of the same member, which an interrupted attempt leaves, is accepted.
-    pub(super) fn open(member: &NewMember, engine: EngineKind) -> Result<(Self, FileLog), OfflineError> {
+    pub(super) fn open(
+        member: &NewMember,
+        engine: EngineKind,
+    ) -> Result<(Self, FileLog), OfflineError> {
         let (path, existing) = (&member.directory, StoppedLog::locate(&member.directory));
         if let Some(existing) = &existing {
             let log = StoppedLog::open(existing).map_err(|error| match error {
@@ -90,7 +105,11 @@ impl Drop for Destination {
     fn drop(&mut self) {
         let Some(before) = &self.before else { return };
         // A file that cannot be removed is reported by the next attempt.
-        for name in names_in(&self.path).unwrap_or_default().iter().filter(|name| !before.contains(name)) {
+        for name in names_in(&self.path)
+            .unwrap_or_default()
+            .iter()
+            .filter(|name| !before.contains(name))
+        {
             let path = self.path.join(name);
             let _ = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));
         }

@@ -26,7 +26,10 @@ pub enum OfflineError {
 
 impl OfflineError {
     pub(super) fn directory(path: &Path, problem: impl Into<String>) -> Self {
-        Self::Directory { path: path.to_owned(), problem: problem.into() }
+        Self::Directory {
+            path: path.to_owned(),
+            problem: problem.into(),
+        }
     }
 }
 
@@ -53,7 +56,9 @@ impl Explain for OfflineError {
         match self {
             Self::Backup(error) => error.explain(),
             Self::Log(error) => error.explain(),
-            Self::Directory { path, problem } => Explanation::new(format!("{} {problem}", path.display())),
+            Self::Directory { path, problem } => {
+                Explanation::new(format!("{} {problem}", path.display()))
+            }
         }
     }
 }

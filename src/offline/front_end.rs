@@ -35,7 +35,9 @@ impl NamedBackup {
 
     /// Checks that this is a backup of the cluster that `--cluster` names.
     pub fn check_cluster(&self, cluster: &str) -> Result<(), Explanation> {
-        let Err(error) = self.backup.check_cluster(cluster) else { return Ok(()) };
+        let Err(error) = self.backup.check_cluster(cluster) else {
+            return Ok(());
+        };
         let mut explanation = error.explain().with_context(&self.name);
         explanation.remedy = explanation.remedy.map(|remedy| remedy + " with --cluster");
         Err(explanation)
@@ -89,14 +91,20 @@ pub fn check_survivor_cluster(survivor: &Survivor, cluster: &str) -> Result<(), 
         return Ok(());
     }
     let directory = survivor.directory().display();
-    let cause = format!("{directory} belongs to cluster {}, not {cluster}", survivor.cluster());
+    let cause = format!(
+        "{directory} belongs to cluster {}, not {cluster}",
+        survivor.cluster()
+    );
     Err(Explanation::new(cause).with_remedy("name another directory, or correct --cluster"))
 }
 
 /// Returns the flags with which the operator accepts the possible loss of data, and bootstraps a
 /// cluster from `survivor`. Scripts read the store ID from the last word.
 pub fn acceptance_flags(survivor: &Survivor) -> String {
-    format!("--new-cluster NAME --into EMPTY-DIRECTORY --accept-loss-of {}", survivor.log().store())
+    format!(
+        "--new-cluster NAME --into EMPTY-DIRECTORY --accept-loss-of {}",
+        survivor.log().store()
+    )
 }
 
 /// Returns the last line of a recovery that has only shown the possible loss. `remedy` says how to

@@ -45,7 +45,10 @@ pub const ENGINES: &[EngineKind] = &[
 
 /// Returns the engine of this build that has this name, in any case.
 pub fn engine_named(name: &str) -> Option<EngineKind> {
-    ENGINES.iter().copied().find(|engine| engine.name.0.eq_ignore_ascii_case(name))
+    ENGINES
+        .iter()
+        .copied()
+        .find(|engine| engine.name.0.eq_ignore_ascii_case(name))
 }
 
 /// Creates the log of `member` from a backup, which `machine` must be able to restore. Returns `machine` with the state of the backup.
@@ -59,7 +62,9 @@ pub async fn restore<S: StateMachine>(
     machine: S,
 ) -> Result<S, OfflineError> {
     let (destination, log) = Destination::open(member, engine)?;
-    let machine = backup.restore(engine, &member.cluster, (member.node, log), machine).await?;
+    let machine = backup
+        .restore(engine, &member.cluster, (member.node, log), machine)
+        .await?;
     destination.keep();
     Ok(machine)
 }
@@ -74,7 +79,9 @@ pub async fn restore_unchecked(
     member: &NewMember,
 ) -> Result<BackupInfo, OfflineError> {
     let (destination, log) = Destination::open(member, engine)?;
-    let info = backup.restore_unchecked(engine, &member.cluster, (member.node, log)).await?;
+    let info = backup
+        .restore_unchecked(engine, &member.cluster, (member.node, log))
+        .await?;
     destination.keep();
     Ok(info)
 }

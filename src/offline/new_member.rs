@@ -33,16 +33,29 @@ impl NewMember {
         if members.is_empty() {
             members.push(node);
         }
-        Self { cluster: NewCluster { name: cluster.into(), members }, node, directory: directory.into() }
+        Self {
+            cluster: NewCluster {
+                name: cluster.into(),
+                members,
+            },
+            node,
+            directory: directory.into(),
+        }
     }
 
     /// Returns the operator's next steps, as numbered lines. `start` says how to start this member, and `join` how to start a node that
     /// waits to be added.
     pub fn next_steps(&self, engine: EngineKind, start: &str, join: &str) -> String {
-        let others = self.cluster.members.iter().filter(|member| **member != self.node);
+        let others = self
+            .cluster
+            .members
+            .iter()
+            .filter(|member| **member != self.node);
         let others = others.map(NodeId::to_string).collect::<Vec<_>>().join(", ");
-        let mut steps =
-            vec![format!("Start node {}, as the user that owns the new files: {start}", self.node)];
+        let mut steps = vec![format!(
+            "Start node {}, as the user that owns the new files: {start}",
+            self.node
+        )];
         if !others.is_empty() {
             steps.push(format!(
                 "Create the other initial members ({others}) from the same source, each with its ID and its directory, and start them. \
@@ -50,11 +63,16 @@ impl NewMember {
             ));
         }
         if engine.capabilities.membership_change {
-            steps.push(format!("Start each further member with an empty directory: {join}"));
+            steps.push(format!(
+                "Start each further member with an empty directory: {join}"
+            ));
             steps.push("Add each further member: quorate add ID HOST:PORT".to_owned());
         }
-        let lines =
-            (1..).zip(steps).map(|(number, step)| format!("\n{number}. {step}")).collect::<Vec<_>>().concat();
+        let lines = (1..)
+            .zip(steps)
+            .map(|(number, step)| format!("\n{number}. {step}"))
+            .collect::<Vec<_>>()
+            .concat();
         let limit = if engine.capabilities.membership_change {
             String::new()
         } else {

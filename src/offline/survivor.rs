@@ -48,7 +48,14 @@ impl Survivor {
         };
         let (cluster, node, is_copy) = (log.cluster().to_owned(), log.node(), log.is_copy());
         let log = UnsafeRecovery::open_with_engine(engine, &cluster, node, log).await?;
-        Ok(Self { log, directory, cluster, node, engine, is_copy })
+        Ok(Self {
+            log,
+            directory,
+            cluster,
+            node,
+            engine,
+            is_copy,
+        })
     }
 
     /// Returns the inspected log, with its store ID, its last index and its membership.
@@ -94,7 +101,10 @@ impl Survivor {
     ) -> Result<S, OfflineError> {
         let (destination, log) = Destination::open(member, self.engine)?;
         let (new, accepted) = ((member.node, log), parse_store(loss_accepted_of));
-        let machine = self.log.unsafe_bootstrap(&member.cluster, new, accepted, machine).await?;
+        let machine = self
+            .log
+            .unsafe_bootstrap(&member.cluster, new, accepted, machine)
+            .await?;
         destination.keep();
         Ok(machine)
     }
@@ -111,13 +121,18 @@ impl Survivor {
         database: Option<&DatabaseCopy>,
     ) -> Result<(), OfflineError> {
         if database.is_none() && self.log.needs_database() {
-            let problem = "holds only the log of a state on disk; name the survivor's state directory, too";
+            let problem =
+                "holds only the log of a state on disk; name the survivor's state directory, too";
             return Err(OfflineError::directory(&self.directory, problem));
         }
         database.map_or(Ok(()), DatabaseCopy::check)?;
         let (destination, log) = Destination::open(member, self.engine)?;
         self.log
-            .unsafe_bootstrap_deferred(&member.cluster, (member.node, log), parse_store(loss_accepted_of))
+            .unsafe_bootstrap_deferred(
+                &member.cluster,
+                (member.node, log),
+                parse_store(loss_accepted_of),
+            )
             .await?;
         if let Some(database) = database {
             let destination = Destination::new(&database.to)?;

@@ -26,7 +26,10 @@ pub type FileLogs = SharedFileLog;
 #[deprecated(note = "use `RecoveryMode`")]
 pub type Confirmed = RecoveryMode;
 
-#[allow(non_upper_case_globals, reason = "the constants replace former enum variants")]
+#[allow(
+    non_upper_case_globals,
+    reason = "the constants replace former enum variants"
+)]
 impl RecoveryMode {
     /// Former name of [`Strict`](Self::Strict).
     #[doc(hidden)]
@@ -53,15 +56,28 @@ pub struct FileLogOptions {
 
 impl Default for FileLogOptions {
     fn default() -> Self {
-        Self { segment_bytes: 64 << 20, inline: false, confirmed: RecoveryMode::Strict }
+        Self {
+            segment_bytes: 64 << 20,
+            inline: false,
+            confirmed: RecoveryMode::Strict,
+        }
     }
 }
 
 impl From<FileLogOptions> for FileLogConfig {
     fn from(options: FileLogOptions) -> Self {
-        let FileLogOptions { segment_bytes, inline, confirmed } = options;
+        let FileLogOptions {
+            segment_bytes,
+            inline,
+            confirmed,
+        } = options;
         let segment_bytes = segment_bytes.max(SEGMENT_BYTES_MIN);
-        Self { segment_bytes, inline, confirmed, ..Self::default() }
+        Self {
+            segment_bytes,
+            inline,
+            confirmed,
+            ..Self::default()
+        }
     }
 }
 
@@ -69,14 +85,20 @@ impl FileLog {
     /// Former form of [`open_with_config`](Self::open_with_config).
     #[doc(hidden)]
     #[deprecated(note = "use `FileLog::open_with_config`")]
-    pub fn open_with(path: impl AsRef<Path>, options: FileLogOptions) -> Result<Self, StorageError> {
+    pub fn open_with(
+        path: impl AsRef<Path>,
+        options: FileLogOptions,
+    ) -> Result<Self, StorageError> {
         Self::open_with_config(path, options.into())
     }
 
     /// Former form of [`open_in_with_config`](Self::open_in_with_config).
     #[doc(hidden)]
     #[deprecated(note = "use `FileLog::open_in_with_config`")]
-    pub fn open_in(directory: Arc<dyn Folder>, options: FileLogOptions) -> Result<Self, StorageError> {
+    pub fn open_in(
+        directory: Arc<dyn Folder>,
+        options: FileLogOptions,
+    ) -> Result<Self, StorageError> {
         Self::open_in_with_config(directory, options.into())
     }
 }

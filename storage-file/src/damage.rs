@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use consensus_api::internal::{lock};
 use consensus_api::health::{Condition, ProblemKind};
 use consensus_api::internal::Corruption;
+use consensus_api::internal::lock;
 use consensus_api::{GroupId, Index, Repair, StorageError};
 use rustix::io::Errno;
 
@@ -44,10 +44,18 @@ impl Fault {
     /// `offset` is the position of the failed read.
     pub(crate) fn of(error: &StorageError, offset: u64) -> Option<Self> {
         match error {
-            StorageError::Corrupt { file, offset, problem } => {
+            StorageError::Corrupt {
+                file,
+                offset,
+                problem,
+            } => {
                 // A running node has other remedies than a node that starts.
                 let problem = Corruption::from_text(problem).fault.to_owned();
-                Some(Self { file: file.clone(), offset: *offset, problem })
+                Some(Self {
+                    file: file.clone(),
+                    offset: *offset,
+                    problem,
+                })
             }
             StorageError::Io { path, source, .. } => {
                 let problem = match (source.kind(), Errno::from_io_error(source)) {
@@ -57,7 +65,11 @@ impl Fault {
                     (_, Some(Errno::IO | Errno::BADMSG)) => format!("it cannot be read: {source}"),
                     _ => return None,
                 };
-                Some(Self { file: path.clone(), offset, problem })
+                Some(Self {
+                    file: path.clone(),
+                    offset,
+                    problem,
+                })
             }
             _ => None,
         }
@@ -86,7 +98,8 @@ struct State {
 
 impl State {
     fn damaged_snapshot(&self, log: LogId) -> Option<Index> {
-        let snapshots = Subject::Snapshot(log, Index::ZERO)..=Subject::Snapshot(log, Index(u64::MAX));
+        let snapshots =
+            Subject::Snapshot(log, Index::ZERO)..=Subject::Snapshot(log, Index(u64::MAX));
         match self.faults.range(snapshots).next_back() {
             Some((Subject::Snapshot(_, index), _)) => Some(*index),
             _ => None,
@@ -139,7 +152,9 @@ impl Damage {
     /// Sets the index up to which each log must be compacted before the damaged segments can be removed.
     pub(crate) fn set_compactions(&self, compactions: BTreeMap<LogId, Index>) {
         self.update(|state| {
-            let changed = compactions.iter().filter(|(log, upto)| state.compactions.get(log) != Some(upto));
+            let changed = compactions
+                .iter()
+                .filter(|(log, upto)| state.compactions.get(log) != Some(upto));
             let changed: Vec<GroupId> = changed.map(|(log, _)| log.group).collect();
             state.to_wake.extend(changed);
             state.compactions = compactions;
@@ -150,7 +165,11 @@ impl Damage {
     fn update<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = lock(&self.state);
         let result = change(&mut state);
-        let newest_segment = match state.faults.range(..=Subject::Segment(u64::MAX)).next_back() {
+        let newest_segment = match state
+            .faults
+            .range(..=Subject::Segment(u64::MAX))
+            .next_back()
+        {
             Some((Subject::Segment(seq), _)) => *seq,
             _ => 0,
         };
@@ -161,7 +180,8 @@ impl Damage {
         state.to_wake.sort_unstable();
         state.to_wake.dedup();
         self.newest_segment.store(newest_segment, Ordering::Release);
-        self.has_faults.store(!state.faults.is_empty(), Ordering::Release);
+        self.has_faults
+            .store(!state.faults.is_empty(), Ordering::Release);
         result
     }
 
@@ -201,12 +221,24 @@ impl Damage {
             Subject::Identity | Subject::Segment(_) => true,
         };
         let state = lock(&self.state);
-        let faults = state.faults.iter().filter(|(subject, _)| concerns_log(subject));
-        faults.map(|(subject, fault)| condition(*subject, fault)).collect()
+        let faults = state
+            .faults
+            .iter()
+            .filter(|(subject, _)| concerns_log(subject));
+        faults
+            .map(|(subject, fault)| condition(*subject, fault))
+            .collect()
     }
 }
 
-fn condition(subject: Subject, Fault { file, offset, problem }: &Fault) -> Condition {
+fn condition(
+    subject: Subject,
+    Fault {
+        file,
+        offset,
+        problem,
+    }: &Fault,
+) -> Condition {
     let remedy = match subject {
         Subject::Identity => IDENTITY_REMEDY,
         Subject::Segment(_) => SEGMENT_REMEDY,

@@ -43,7 +43,14 @@ pub(crate) enum DamageKind {
 impl DamagedLog {
     /// Describes data that is permanently lost.
     pub(crate) fn lost(file: PathBuf, offset: u64, fault: impl Into<String>) -> Self {
-        Self { file, offset, kind: DamageKind::Lost, fault: fault.into(), says_unchanged: false, store: None }
+        Self {
+            file,
+            offset,
+            kind: DamageKind::Lost,
+            fault: fault.into(),
+            says_unchanged: false,
+            store: None,
+        }
     }
 
     /// Returns the place and the fault without a remedy, for a message that reports a repair.
@@ -53,14 +60,28 @@ impl DamagedLog {
 
     /// Returns the error with which a node refuses the log.
     pub(crate) fn to_error(&self) -> StorageError {
-        let assurance = if self.says_unchanged { ". Nothing was changed" } else { "" };
+        let assurance = if self.says_unchanged {
+            ". Nothing was changed"
+        } else {
+            ""
+        };
         let fault = format!("{}{assurance}", self.fault);
         let remedy = Some(CorruptionRemedy::Quarantine { store: self.store });
-        self.error_with(Corruption { fault: &fault, remedy }.to_text())
+        self.error_with(
+            Corruption {
+                fault: &fault,
+                remedy,
+            }
+            .to_text(),
+        )
     }
 
     fn error_with(&self, problem: String) -> StorageError {
-        StorageError::Corrupt { file: self.file.clone(), offset: self.offset, problem }
+        StorageError::Corrupt {
+            file: self.file.clone(),
+            offset: self.offset,
+            problem,
+        }
     }
 }
 
@@ -68,7 +89,10 @@ impl ReadError {
     /// Records the store of a damaged log. Leaves any other error unchanged.
     pub(crate) fn in_store(self, store: Option<StoreId>) -> Self {
         match self {
-            Self::Damaged(damage) => Self::Damaged(DamagedLog { store: store.or(damage.store), ..damage }),
+            Self::Damaged(damage) => Self::Damaged(DamagedLog {
+                store: store.or(damage.store),
+                ..damage
+            }),
             other @ Self::Other(_) => other,
         }
     }

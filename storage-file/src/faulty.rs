@@ -79,7 +79,10 @@ struct Plan {
 impl FaultPlan {
     /// Wraps `inner` so that this plan applies to the directory and everything in it.
     pub fn over(&self, inner: Arc<dyn Folder>) -> Arc<dyn Folder> {
-        Arc::new(FaultyFolder { inner, plan: self.clone() })
+        Arc::new(FaultyFolder {
+            inner,
+            plan: self.clone(),
+        })
     }
 
     /// Makes the `nth` operation of this kind from now on fail, counted from 1.
@@ -109,7 +112,11 @@ impl FaultPlan {
 
     /// Returns the number of operations of this kind so far.
     pub fn count(&self, operation: Operation) -> u64 {
-        lock(&self.plan).counts.get(&operation).copied().unwrap_or_default()
+        lock(&self.plan)
+            .counts
+            .get(&operation)
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Calls `listener` with a file's name before the file is read, written, synced or removed, on the thread that does the I/O. A
@@ -144,7 +151,8 @@ impl FaultPlan {
     }
 
     fn check(&self, operation: Operation) -> io::Result<()> {
-        self.count_operation(operation).map_or(Ok(()), Failure::check)
+        self.count_operation(operation)
+            .map_or(Ok(()), Failure::check)
     }
 
     fn limits_space(&self) -> bool {
@@ -154,7 +162,9 @@ impl FaultPlan {
     /// Consumes up to `bytes` of the free space. Returns the number of bytes granted.
     fn take_space(&self, bytes: u64) -> u64 {
         let mut plan = lock(&self.plan);
-        let Some(free) = &mut plan.free_bytes else { return bytes };
+        let Some(free) = &mut plan.free_bytes else {
+            return bytes;
+        };
         let taken = bytes.min(*free);
         *free -= taken;
         if let Some(left) = plan.refusals_left.as_mut().filter(|_| taken < bytes) {
@@ -181,7 +191,11 @@ struct FaultyFolder {
 impl FaultyFolder {
     fn wrap_file(&self, name: &str, inner: Arc<dyn File>) -> Arc<dyn File> {
         self.plan.open_files.fetch_add(1, Ordering::Relaxed);
-        Arc::new(FaultyFile { inner, name: name.to_owned(), plan: self.plan.clone() })
+        Arc::new(FaultyFile {
+            inner,
+            name: name.to_owned(),
+            plan: self.plan.clone(),
+        })
     }
 }
 
@@ -244,7 +258,9 @@ impl Folder for FaultyFolder {
     }
 
     fn volume(&self) -> io::Result<Volume> {
-        lock(&self.plan.plan).volume.map_or_else(|| self.inner.volume(), Ok)
+        lock(&self.plan.plan)
+            .volume
+            .map_or_else(|| self.inner.volume(), Ok)
     }
 
     fn random(&self) -> io::Result<u128> {
@@ -301,13 +317,15 @@ impl File for FaultyFile {
         if missing_bytes == 0 {
             return self.inner.write_at(bytes, offset);
         }
-        self.inner.write_at(&bytes[..bytes.len() - missing_bytes as usize], offset)?;
+        self.inner
+            .write_at(&bytes[..bytes.len() - missing_bytes as usize], offset)?;
         Err(io::ErrorKind::StorageFull.into())
     }
 
     fn set_size(&self, bytes: u64) -> io::Result<()> {
         self.plan.check(Operation::Write)?;
-        self.plan.release_space(self.inner.size()?.saturating_sub(bytes));
+        self.plan
+            .release_space(self.inner.size()?.saturating_sub(bytes));
         self.inner.set_size(bytes)
     }
 

@@ -93,13 +93,19 @@ pub struct Verdict {
 impl Verdict {
     /// Returns each group that has a log, with the log's store ID and summary. Group 0 comes first.
     pub fn groups(&self) -> impl Iterator<Item = (GroupId, StoreId, &LogSummary)> {
-        self.logs.iter().map(|(id, log)| (id.group, id.store(self.store), &log.summary))
+        self.logs
+            .iter()
+            .map(|(id, log)| (id.group, id.store(self.store), &log.summary))
     }
 }
 
 /// Returns the number of live entries in a log.
 pub(crate) fn entries_in(summary: &LogSummary) -> u64 {
-    summary.runs().iter().map(|run| run.last.since(run.first.prev())).sum()
+    summary
+        .runs()
+        .iter()
+        .map(|run| run.last.since(run.first.prev()))
+        .sum()
 }
 
 impl Inspection {
@@ -109,14 +115,23 @@ impl Inspection {
     /// [`StorageError::Locked`] while a node uses the directory; [`StorageError::Unsupported`] if the directory holds no log.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StorageError> {
         let path = path.as_ref();
-        let mut names = fs::read_dir(path).map_err(StorageError::io("cannot open", path))?.flatten();
+        let mut names = fs::read_dir(path)
+            .map_err(StorageError::io("cannot open", path))?
+            .flatten();
         if !names.any(|name| name.file_name().to_str().is_some_and(is_log_file)) {
             return Err(NO_LOG);
         }
         let directory = ReadOnlyFolder::new(path.to_owned());
-        let maybe_lock = directory.lock(LOCK).map_err(StorageError::io("cannot lock", path))?;
-        let lock = maybe_lock.ok_or_else(|| StorageError::Locked { path: path.to_owned() })?;
-        Ok(Self { directory: Arc::new(directory), _lock: lock })
+        let maybe_lock = directory
+            .lock(LOCK)
+            .map_err(StorageError::io("cannot lock", path))?;
+        let lock = maybe_lock.ok_or_else(|| StorageError::Locked {
+            path: path.to_owned(),
+        })?;
+        Ok(Self {
+            directory: Arc::new(directory),
+            _lock: lock,
+        })
     }
 
     /// Returns the total size of the segment files in bytes.
@@ -127,7 +142,10 @@ impl Inspection {
         let size = |seq: &u64| {
             let name = segment::file_name(*seq);
             let size = self.directory.open(&name).and_then(|file| file.size());
-            size.map_err(StorageError::io("cannot stat", self.directory.path().join(name)))
+            size.map_err(StorageError::io(
+                "cannot stat",
+                self.directory.path().join(name),
+            ))
         };
         recovery::list(&*self.directory)?.iter().map(size).sum()
     }
@@ -156,7 +174,10 @@ impl Inspection {
         mut each: impl FnMut(Part) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let seqs = recovery::list(&*self.directory)?;
-        let mut opened = seqs.into_iter().map(|seq| Segment::open(&*self.directory, seq)).peekable();
+        let mut opened = seqs
+            .into_iter()
+            .map(|seq| Segment::open(&*self.directory, seq))
+            .peekable();
         while let Some(segment) = opened.next() {
             let segment = match segment {
                 Ok(Some(segment)) => segment,
@@ -197,7 +218,11 @@ impl Inspection {
     /// The error that a starting node would report.
     pub fn verify(&self, mut progress: impl FnMut(u64)) -> Result<Verdict, StartError> {
         let directory = &*self.directory;
-        let ReadOnlyRecovery { owner, copied, recovery } = match recover_read_only(directory, &mut progress) {
+        let ReadOnlyRecovery {
+            owner,
+            copied,
+            recovery,
+        } = match recover_read_only(directory, &mut progress) {
             Ok(found) => found,
             Err(error) => {
                 let error = error.in_store(validation::store_of(directory)?);
@@ -205,16 +230,25 @@ impl Inspection {
             }
         };
         for (id, log) in recovery.logs.iter() {
-            let group_directory = (id != LogId::FIRST).then(|| snapshots::directory_name(id, owner.store));
-            let newest = snapshots::verify(&SnapshotDirectory::new(self.directory.clone(), group_directory))?;
+            let group_directory =
+                (id != LogId::FIRST).then(|| snapshots::directory_name(id, owner.store));
+            let newest = snapshots::verify(&SnapshotDirectory::new(
+                self.directory.clone(),
+                group_directory,
+            ))?;
             let marked_index = log.summary.snapshot_index();
             if newest < marked_index {
                 return Err(
-                    StartError::snapshot_missing(NodeId(owner.node), marked_index, newest).in_group(id.group)
+                    StartError::snapshot_missing(NodeId(owner.node), marked_index, newest)
+                        .in_group(id.group),
                 );
             }
         }
-        let entries = recovery.logs.iter().map(|(_, log)| entries_in(&log.summary)).sum();
+        let entries = recovery
+            .logs
+            .iter()
+            .map(|(_, log)| entries_in(&log.summary))
+            .sum();
         Ok(Verdict {
             store: owner.store,
             copied,
@@ -250,14 +284,20 @@ impl Inspection {
         entry: impl FnMut(Entry) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
         let log = verdict.logs.of_group(group).ok_or(NO_GROUP)?;
-        Ok(reader::read_all_entries(&*self.directory, &log.extents, entry)?)
+        Ok(reader::read_all_entries(
+            &*self.directory,
+            &log.extents,
+            entry,
+        )?)
     }
 }
 
 pub(crate) const NO_GROUP: StorageError = StorageError::Unsupported {
     what: "this group has no log in this directory; `verify` lists the groups that have a log",
 };
-const NO_LOG: StorageError = StorageError::Unsupported { what: "there is no log in this directory" };
+const NO_LOG: StorageError = StorageError::Unsupported {
+    what: "there is no log in this directory",
+};
 
 /// Returns whether a file or directory called `name` may be part of a log.
 fn is_log_file(name: &str) -> bool {
@@ -285,7 +325,11 @@ fn recover_read_only(
         checked => checked.map(|()| None)?,
     };
     let recovery = recovery::recover(directory, owner.store, recovery::threads(), None, progress)?;
-    Ok(ReadOnlyRecovery { owner, copied, recovery })
+    Ok(ReadOnlyRecovery {
+        owner,
+        copied,
+        recovery,
+    })
 }
 
 /// Calls `each` for the batches of `group` in `segment`. `end` is the offset at which the valid batches end, or `None` for the last
@@ -311,12 +355,21 @@ fn walk_batches(
             op if selected == group => ops.extend(op.into_ops()),
             _ => {}
         });
-        let damaged = |problem| StorageError::Corrupt { file: segment.path.clone(), offset, problem };
+        let damaged = |problem| StorageError::Corrupt {
+            file: segment.path.clone(),
+            offset,
+            problem,
+        };
         let ops = ops.into_iter().collect::<Result<Vec<_>, _>>();
         match read.and_then(|()| ops.map_err(|problem| ScanError::Failed(damaged(problem)))) {
             Ok(ops) if ops.is_empty() && selected != group && !mentions_group => {}
             Ok(ops) => {
-                each(Part::Batch(BatchSummary { number, offset, bytes: scan.offset - offset, ops }))?;
+                each(Part::Batch(BatchSummary {
+                    number,
+                    offset,
+                    bytes: scan.offset - offset,
+                    ops,
+                }))?;
             }
             Err(ScanError::Failed(error)) => return each(Part::Unreadable(error)),
             Err(ScanError::InvalidBatch(problem)) if end.is_some() => {

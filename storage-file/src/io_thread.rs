@@ -31,16 +31,27 @@ pub(crate) struct IoThread {
 impl IoThread {
     /// Creates an instance that runs jobs on the calling thread. `directory` is only used in error messages.
     pub(crate) fn inline(directory: &Path, shared: &Arc<Shared>) -> Self {
-        Self { thread: None, directory: directory.into(), shared: shared.clone() }
+        Self {
+            thread: None,
+            directory: directory.into(),
+            shared: shared.clone(),
+        }
     }
 
     /// Spawns a thread called `name` that runs the jobs.
-    pub(crate) fn spawn(name: &str, directory: &Path, shared: &Arc<Shared>) -> Result<Self, StorageError> {
+    pub(crate) fn spawn(
+        name: &str,
+        directory: &Path,
+        shared: &Arc<Shared>,
+    ) -> Result<Self, StorageError> {
         let (jobs, queue) = mpsc::channel::<Job>();
         let run = move || queue.into_iter().for_each(|job| job());
         let started = thread::Builder::new().name(name.to_owned()).spawn(run);
         started.map_err(StorageError::io("cannot start a thread for", directory))?;
-        Ok(Self { thread: Some(jobs), ..Self::inline(directory, shared) })
+        Ok(Self {
+            thread: Some(jobs),
+            ..Self::inline(directory, shared)
+        })
     }
 
     pub(crate) const fn is_inline(&self) -> bool {
@@ -103,7 +114,12 @@ pub(crate) fn catch_panic<T>(
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<&str>().copied();
         let message = message.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
-        let message = format!("{}; report this bug and restart the node", message.unwrap_or("unknown"));
-        Err(StorageError::io("the storage panicked in", directory)(io::Error::other(message)))
+        let message = format!(
+            "{}; report this bug and restart the node",
+            message.unwrap_or("unknown")
+        );
+        Err(StorageError::io("the storage panicked in", directory)(
+            io::Error::other(message),
+        ))
     })
 }

@@ -18,7 +18,9 @@ impl DirectoryOfHost {
     /// Returns `None` if `error` has another cause.
     pub fn from_error(error: &StorageError) -> Option<Self> {
         match error {
-            StorageError::Foreign { path, field: HOST, .. } => Some(Self { path: path.clone() }),
+            StorageError::Foreign {
+                path, field: HOST, ..
+            } => Some(Self { path: path.clone() }),
             _ => None,
         }
     }
@@ -40,9 +42,17 @@ mod tests {
 
     #[test]
     fn directory_of_host_round_trips_through_released_error() {
-        let directory = DirectoryOfHost { path: "data".into() };
+        let directory = DirectoryOfHost {
+            path: "data".into(),
+        };
         let error = directory.clone().into_error();
-        assert!(matches!(error, StorageError::Foreign { field: "a host", .. }));
+        assert!(matches!(
+            error,
+            StorageError::Foreign {
+                field: "a host",
+                ..
+            }
+        ));
         assert_eq!(
             error.to_string(),
             "data belongs to a host with several groups, not a single node; only the program that runs these \

@@ -9,8 +9,8 @@ use std::task::{Context, Poll};
 
 use consensus_api::health::Findings;
 use consensus_api::{
-    Batch, DiskSpace, Identity, LogStorage, Op, Recovered, Repair, SnapshotStorage, StorageError, WriteSeq,
-    record,
+    Batch, DiskSpace, Identity, LogStorage, Op, Recovered, Repair, SnapshotStorage, StorageError,
+    WriteSeq, record,
 };
 
 use crate::config::FileLogConfig;
@@ -61,7 +61,10 @@ impl FileLog {
     ///
     /// # Errors
     /// The errors of [`open`](Self::open); [`StorageError::Io`] if an option is out of range.
-    pub fn open_with_config(path: impl AsRef<Path>, config: FileLogConfig) -> Result<Self, StorageError> {
+    pub fn open_with_config(
+        path: impl AsRef<Path>,
+        config: FileLogConfig,
+    ) -> Result<Self, StorageError> {
         let path = path.as_ref();
         let directory = RealFolder::open_with(path, config.owner_only)
             .map_err(StorageError::io("cannot create the directory", path))?;
@@ -77,9 +80,13 @@ impl FileLog {
         config: FileLogConfig,
     ) -> Result<Self, StorageError> {
         let path = directory.path().to_owned();
-        let checked = config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error));
+        let checked = config
+            .check()
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error));
         checked.map_err(StorageError::io("cannot open", &path))?;
-        let maybe_lock = directory.lock(LOCK).map_err(StorageError::io("cannot lock", path.join(LOCK)))?;
+        let maybe_lock = directory
+            .lock(LOCK)
+            .map_err(StorageError::io("cannot lock", path.join(LOCK)))?;
         let lock = maybe_lock.ok_or_else(|| StorageError::Locked { path: path.clone() })?;
         let shared = Arc::default();
         let io_thread = |name| {
@@ -118,7 +125,8 @@ impl FileLog {
     /// The errors of [`submit`](LogStorage::submit) and [`poll_durable`](LogStorage::poll_durable).
     pub fn submit_and_wait(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
         let writer_thread = self.writer_thread_for(&batch)?;
-        self.queue.push(seq, None, &batch, self.resources.shared.seed());
+        self.queue
+            .push(seq, None, &batch, self.resources.shared.seed());
         // Drop the entries before the sync, while they are still in the CPU cache.
         drop(batch);
         loop {
@@ -137,17 +145,29 @@ impl FileLog {
         allows_groups: bool,
     ) -> Result<Recovered, StorageError> {
         if self.writer_thread.is_some() {
-            return Err(StorageError::Unsupported { what: "a log can be attached only once" });
+            return Err(StorageError::Unsupported {
+                what: "a log can be attached only once",
+            });
         }
         let resources = self.resources.clone();
         let (writer, recovered) = catch_panic(self.resources.directory.path(), || {
             startup::attach(resources, self.config, identity, allows_groups)
         })?;
         if !self.config.inline && self.resources.directory.is_real() {
-            let Resources { directory, shared, .. } = self.resources.clone();
+            let Resources {
+                directory, shared, ..
+            } = self.resources.clone();
             let (store, segments, queue) = (recovered.store, writer.segments(), self.queue.clone());
-            self.scrub =
-                Some(Scrub::spawn(&Target { directory, store, shared, segments, queue }, &self.config)?);
+            self.scrub = Some(Scrub::spawn(
+                &Target {
+                    directory,
+                    store,
+                    shared,
+                    segments,
+                    queue,
+                },
+                &self.config,
+            )?);
         }
         self.writer_thread = Some(if self.config.inline {
             WriterThread::inline(writer, &self.queue, &self.resources.shared)
@@ -175,8 +195,12 @@ impl FileLog {
         if self.resources.shared.is_failed() {
             return Err(StorageError::Poisoned);
         }
-        let Some(reason) = rejection_reason(batch) else { return Ok(writer_thread) };
-        self.resources.shared.fail(StorageError::Unsupported { what: reason });
+        let Some(reason) = rejection_reason(batch) else {
+            return Ok(writer_thread);
+        };
+        self.resources
+            .shared
+            .fail(StorageError::Unsupported { what: reason });
         Err(StorageError::Poisoned)
     }
 }
@@ -197,7 +221,8 @@ impl LogStorage for FileLog {
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
         let writer_thread = self.writer_thread_for(&batch)?;
-        self.queue.push(seq, None, &batch, self.resources.shared.seed());
+        self.queue
+            .push(seq, None, &batch, self.resources.shared.seed());
         if writer_thread.is_inline() {
             self.resources.shared.wake();
         } else {
@@ -247,15 +272,19 @@ impl LogStorage for FileLog {
     }
 }
 
-pub(crate) const NOT_ATTACHED: StorageError =
-    StorageError::Unsupported { what: "a log must be attached before it is used" };
+pub(crate) const NOT_ATTACHED: StorageError = StorageError::Unsupported {
+    what: "a log must be attached before it is used",
+};
 
 /// Returns the reason why `batch` must be rejected, if recovery could not read it back.
 pub(crate) fn rejection_reason(batch: &Batch) -> Option<&'static str> {
     let mut bytes = 0;
     for op in batch.ops() {
         let Op::Put(entry) = op else { continue };
-        if entry.body.len() > record::BODY_BYTES_MAX || entry.flags != 0 || entry.index.0 == u64::MAX {
+        if entry.body.len() > record::BODY_BYTES_MAX
+            || entry.flags != 0
+            || entry.index.0 == u64::MAX
+        {
             return Some("an entry that could not be read back cannot be written");
         }
         bytes += entry.record_len();
@@ -274,6 +303,8 @@ impl Drop for FileLog {
 
 impl fmt::Debug for FileLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FileLog").field("path", &self.resources.directory.path()).finish_non_exhaustive()
+        f.debug_struct("FileLog")
+            .field("path", &self.resources.directory.path())
+            .finish_non_exhaustive()
     }
 }

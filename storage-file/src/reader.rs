@@ -46,12 +46,24 @@ impl fmt::Debug for FileReader {
 
 #[async_trait]
 impl LogReader for FileReader {
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn read(
+        &self,
+        range: Range<Index>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
         // Look up all extents under one lock, for a consistent view. A segment that is removed meanwhile stays open for this read.
-        let extents = self.shared.logs().get(self.log).map(|log| log.extents.find(&range, bytes_max as u64));
-        let Some(extents) = extents.filter(|extents| !extents.is_empty()) else { return Ok(Vec::new()) };
+        let extents = self
+            .shared
+            .logs()
+            .get(self.log)
+            .map(|log| log.extents.find(&range, bytes_max as u64));
+        let Some(extents) = extents.filter(|extents| !extents.is_empty()) else {
+            return Ok(Vec::new());
+        };
         let (directory, shared) = (self.directory.clone(), self.shared.clone());
-        self.io_thread.run(move || read(&*directory, &shared, &extents, bytes_max)).await
+        self.io_thread
+            .run(move || read(&*directory, &shared, &extents, bytes_max))
+            .await
     }
 }
 
@@ -112,7 +124,10 @@ fn open(directory: &dyn Folder, segment: &Segment) -> io::Result<Arc<dyn File>> 
 }
 
 /// Reads and verifies the live entries of one extent.
-pub(crate) fn read_extent(directory: &dyn Folder, extent: &Extent) -> Result<Vec<Entry>, ReadError> {
+pub(crate) fn read_extent(
+    directory: &dyn Folder,
+    extent: &Extent,
+) -> Result<Vec<Entry>, ReadError> {
     let segment = &extent.segment;
     let mut bytes = vec![0; extent.bytes as usize];
     let read = open(directory, segment).and_then(|file| file.read_at(&mut bytes, extent.offset));
@@ -134,10 +149,15 @@ pub(crate) fn read_extent(directory: &dyn Folder, extent: &Extent) -> Result<Vec
         consumed += op_bytes;
         let DecodedOp::Put(found) = op else { continue };
         for entry in found.each(|body| bytes.slice_ref(body)) {
-            let entry =
-                entry.map_err(|error| damaged(extent, offset, expected, DecodeError::Record(error)))?;
+            let entry = entry
+                .map_err(|error| damaged(extent, offset, expected, DecodeError::Record(error)))?;
             if entry.index > expected {
-                return Err(damaged(extent, offset, expected, "found another entry in its place".into()));
+                return Err(damaged(
+                    extent,
+                    offset,
+                    expected,
+                    "found another entry in its place".into(),
+                ));
             }
             // Entries with a lower index were overwritten, truncated or compacted.
             if entry.index == expected {
@@ -149,7 +169,12 @@ pub(crate) fn read_extent(directory: &dyn Folder, extent: &Extent) -> Result<Vec
             }
         }
     }
-    Err(damaged(extent, extent.offset + u64::from(extent.bytes), expected, "the batch ends before it".into()))
+    Err(damaged(
+        extent,
+        extent.offset + u64::from(extent.bytes),
+        expected,
+        "the batch ends before it".into(),
+    ))
 }
 
 /// Returns the length of the batch header or padding at the front of `at`, or `None` if `at` begins with neither.
@@ -159,7 +184,11 @@ fn gap_len(at: &[u8], seed: Seed, offset: u64) -> Option<usize> {
     }
     let (header, _) = BatchHeader::decode(at, seed, offset)?;
     // The padding of an end marker has no checksum and no meaning, so damage to it is ignored.
-    let padding = if header.op_count == 0 { header.body_bytes } else { 0 };
+    let padding = if header.op_count == 0 {
+        header.body_bytes
+    } else {
+        0
+    };
     Some(HEADER_BYTES + padding as usize)
 }
 
@@ -169,7 +198,10 @@ fn damaged(extent: &Extent, offset: u64, index: Index, problem: DecodeError) -> 
         file: extent.segment.path.clone(),
         offset,
         kind: problem.damage_kind(),
-        fault: format!("entry {index} (of {} to {}): {problem}", extent.first, extent.last),
+        fault: format!(
+            "entry {index} (of {} to {}): {problem}",
+            extent.first, extent.last
+        ),
         says_unchanged: false,
         store: Some(extent.segment.header.store),
     })

@@ -102,7 +102,8 @@ impl Shared {
     }
 
     pub(crate) fn set_oldest_needed_segment(&self, segment: u64) {
-        self.oldest_needed_segment.fetch_max(segment, Ordering::SeqCst);
+        self.oldest_needed_segment
+            .fetch_max(segment, Ordering::SeqCst);
     }
 
     pub(crate) fn set_disk_usage(&self, usage: Option<DiskUsage>) {
@@ -111,10 +112,14 @@ impl Shared {
 
     /// Updates the index up to which each log must be compacted before the damaged segments can be removed.
     pub(crate) fn plan_compactions(&self) {
-        let Some(damaged) = self.damage.newest_segment() else { return };
+        let Some(damaged) = self.damage.newest_segment() else {
+            return;
+        };
         // The lock orders concurrent plans. Segments are removed oldest first, so the entries in earlier segments must go too.
         let logs = self.logs();
-        let live = logs.iter().filter_map(|(id, log)| Some((id, log.extents.highest_before(damaged + 1)?)));
+        let live = logs
+            .iter()
+            .filter_map(|(id, log)| Some((id, log.extents.highest_before(damaged + 1)?)));
         self.damage.set_compactions(live.collect());
     }
 
@@ -174,7 +179,11 @@ impl Shared {
     /// Applies `change`, and wakes the polling task if `change` returns `true`.
     fn update_progress(&self, change: impl FnOnce(&mut Progress) -> bool) {
         let mut progress = lock(&self.progress);
-        let waker = if change(&mut progress) { progress.waker.take() } else { None };
+        let waker = if change(&mut progress) {
+            progress.waker.take()
+        } else {
+            None
+        };
         drop(progress);
         if let Some(waker) = waker {
             waker.wake();
@@ -217,7 +226,10 @@ impl Shared {
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         let mut progress = lock(&self.progress);
         progress.take_failure()?;
-        let Some(durable) = progress.durable.filter(|durable| Some(*durable) != progress.reported) else {
+        let Some(durable) = progress
+            .durable
+            .filter(|durable| Some(*durable) != progress.reported)
+        else {
             progress.waker = Some(cx.waker().clone());
             return Poll::Pending;
         };

@@ -22,7 +22,9 @@ use crate::{recovery, snapshots};
 
 /// The subdirectory for the log, in the data directory of a service that has further files.
 const SUBDIRECTORY: &str = "log";
-const READ_ONLY: StorageError = StorageError::Unsupported { what: "this log is open only for reading" };
+const READ_ONLY: StorageError = StorageError::Unsupported {
+    what: "this log is open only for reading",
+};
 
 /// The log of a stopped node, as a [`LogStorage`] that rejects writes. No file is changed, so the directory may be on a read-only disk,
 /// and a copy stays a copy that no node starts from. No node can start in the directory while this value exists.
@@ -48,7 +50,11 @@ impl StoppedLog {
         // The snapshots remain of a log that was lost or set aside.
         let holds_snapshots = |path: &&PathBuf| path.join(snapshots::DIRECTORY).is_dir();
         let paths = [path.to_owned(), path.join(SUBDIRECTORY)];
-        paths.iter().find(holds_log).or_else(|| paths.iter().find(holds_snapshots)).cloned()
+        paths
+            .iter()
+            .find(holds_log)
+            .or_else(|| paths.iter().find(holds_snapshots))
+            .cloned()
     }
 
     /// Opens the log in the directory `path`, and reads its owner.
@@ -67,7 +73,11 @@ impl StoppedLog {
             Err(StorageError::Foreign { .. }) => true,
             checked => checked.map(|()| false)?,
         };
-        Ok(Self { log, owner, is_copy })
+        Ok(Self {
+            log,
+            owner,
+            is_copy,
+        })
     }
 
     /// Returns the name of the log's cluster.
@@ -110,11 +120,19 @@ impl LogStorage for StoppedLog {
         let found = recovery::recover(directory, store, recovery::threads(), None, &mut |_| ());
         let found = found.map_err(|error| error.in_store(Some(store)))?;
         if found.logs.is_shared() {
-            return Err(DirectoryOfHost { path: directory.path().to_owned() }.into_error());
+            return Err(DirectoryOfHost {
+                path: directory.path().to_owned(),
+            }
+            .into_error());
         }
         let outline = found.logs.first.summary.clone();
         *self.log.resources.shared.logs() = found.logs;
-        Ok(Recovered { store, outline, is_substitute, notes: found.warnings })
+        Ok(Recovered {
+            store,
+            outline,
+            is_substitute,
+            notes: found.warnings,
+        })
     }
 
     fn submit(&mut self, _: WriteSeq, _: Batch) -> Result<(), StorageError> {

@@ -26,7 +26,9 @@ static SERIAL: Mutex<()> = Mutex::new(());
 /// Returns `count` batches of `entries` entries of 128 bytes, starting at the index `first`.
 fn batches(first: u64, count: u64, entries: u64) -> Vec<Batch> {
     let firsts = (first..first + count * entries).step_by(entries as usize);
-    firsts.map(|first| put((first..first + entries).map(|index| entry(index, 1, 128)))).collect()
+    firsts
+        .map(|first| put((first..first + entries).map(|index| entry(index, 1, 128))))
+        .collect()
 }
 
 /// Writes the batches one at a time. Returns the allocations of all threads during the writes.
@@ -72,7 +74,9 @@ fn retained_heap_bytes(path: &Path) -> usize {
     let config = FileLogConfig::default().inline(true);
     let _log = open_at(path, config).unwrap();
     let change = region.change();
-    change.bytes_allocated.saturating_sub(change.bytes_deallocated)
+    change
+        .bytes_allocated
+        .saturating_sub(change.bytes_deallocated)
 }
 
 #[test]
@@ -93,7 +97,10 @@ fn index_of_10_million_small_entries_fits_32_mib() {
     println!("{retained:?} bytes for 1, 2 and 3 times {ENTRIES} entries");
     // Fixed costs such as buffers are in all 3 measurements, so extrapolate from the growth.
     let per_part = (retained[2] - retained[0]) / 2;
-    assert!(per_part > 0, "{retained:?}: the index did not grow, so the measurement is wrong");
+    assert!(
+        per_part > 0,
+        "{retained:?}: the index did not grow, so the measurement is wrong"
+    );
     let parts_of_ten_million = 10_000_000 / ENTRIES as usize;
     let all = retained[0] + (parts_of_ten_million - 1) * per_part;
     assert!(all < 32 << 20, "{all} bytes for ten million");

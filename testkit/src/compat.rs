@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use consensus_api::{Engine, GroupId, Membership, NodeId};
 
-use crate::hosts::{DiskFault, NetworkFaults, Process, ReplicaFaultCounts, ReplicaFaults, Simulation};
+use crate::hosts::{
+    DiskFault, NetworkFaults, Process, ReplicaFaultCounts, ReplicaFaults, Simulation,
+};
 use crate::simulator::Run;
 use crate::{groups, protocol};
 

@@ -19,11 +19,15 @@ impl DatabaseImage {
         let mut newest = None;
         for entry in fs::read_dir(root)? {
             let name = entry?.file_name();
-            newest =
-                newest.max(name.to_str().and_then(|name| name.strip_prefix(DATABASE)?.parse::<u64>().ok()));
+            newest = newest.max(
+                name.to_str()
+                    .and_then(|name| name.strip_prefix(DATABASE)?.parse::<u64>().ok()),
+            );
         }
         let mut image = Self::default();
-        newest.map_or(Ok(()), |number| image.add(root, format!("{DATABASE}{number}").into()))?;
+        newest.map_or(Ok(()), |number| {
+            image.add(root, format!("{DATABASE}{number}").into())
+        })?;
         Ok(image)
     }
 
@@ -39,14 +43,19 @@ impl DatabaseImage {
 
     /// Writes the image into `root`, and replaces the database that it was copied from. That database must be closed.
     pub(crate) fn write_to(&self, root: &Path) -> io::Result<()> {
-        if let Some(existing) =
-            self.files.first().map(|(path, _)| root.join(path)).filter(|path| path.exists())
+        if let Some(existing) = self
+            .files
+            .first()
+            .map(|(path, _)| root.join(path))
+            .filter(|path| path.exists())
         {
             fs::remove_dir_all(existing)?;
         }
-        self.files.iter().try_for_each(|(path, content)| match content {
-            Some(content) => fs::write(root.join(path), content),
-            None => fs::create_dir(root.join(path)),
-        })
+        self.files
+            .iter()
+            .try_for_each(|(path, content)| match content {
+                Some(content) => fs::write(root.join(path), content),
+                None => fs::create_dir(root.join(path)),
+            })
     }
 }

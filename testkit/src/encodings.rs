@@ -14,13 +14,19 @@ pub(crate) fn encode(value: &impl Payload) -> Result<Bytes, PayloadError> {
 
 /// Returns whether `one` and `other` encode the same value of type `T`.
 pub(crate) fn is_same_payload<T: Payload>(one: &Bytes, other: &Bytes) -> bool {
-    is_same(one, other, || T::decode(one.clone()).and_then(|value| encode(&value)).ok())
+    is_same(one, other, || {
+        T::decode(one.clone()).and_then(|value| encode(&value)).ok()
+    })
 }
 
 /// Returns whether 2 encodings are equal, or differ only in hash order. `encode_again` decodes and encodes the value of `one`.
 ///
 /// The order of the bytes is ignored only if the same value gets different encodings.
-pub(crate) fn is_same(one: &Bytes, other: &Bytes, encode_again: impl Fn() -> Option<Bytes>) -> bool {
+pub(crate) fn is_same(
+    one: &Bytes,
+    other: &Bytes,
+    encode_again: impl Fn() -> Option<Bytes>,
+) -> bool {
     let sorted = |bytes: &Bytes| {
         let mut bytes = bytes.to_vec();
         bytes.sort_unstable();
@@ -28,5 +34,6 @@ pub(crate) fn is_same(one: &Bytes, other: &Bytes, encode_again: impl Fn() -> Opt
     };
     let is_reordered = |again: &Bytes| again != one && sorted(again) == sorted(one);
     one == other
-        || is_reordered(other) && (0..ATTEMPTS).any(|_| encode_again().as_ref().is_some_and(is_reordered))
+        || is_reordered(other)
+            && (0..ATTEMPTS).any(|_| encode_again().as_ref().is_some_and(is_reordered))
 }

@@ -34,12 +34,20 @@ enum Action {
 impl Call {
     /// Returns a write. A write without a response may take effect at any time after its invocation, or never.
     pub const fn write(invoked: u64, answered: Option<u64>, value: u64) -> Self {
-        Self { invoked, answered, action: Action::Write(value) }
+        Self {
+            invoked,
+            answered,
+            action: Action::Write(value),
+        }
     }
 
     /// Returns a read of the value `saw`. `None` is the register's value before the first write.
     pub const fn read(invoked: u64, answered: u64, saw: Option<u64>) -> Self {
-        Self { invoked, answered: Some(answered), action: Action::Read(saw) }
+        Self {
+            invoked,
+            answered: Some(answered),
+            action: Action::Read(saw),
+        }
     }
 
     const fn value(&self) -> Option<u64> {
@@ -51,7 +59,10 @@ impl Call {
 
     /// Returns the times of invocation and response, plus 1. Time 0 is reserved for the initial value.
     fn span(&self) -> (u64, u64) {
-        (self.invoked.saturating_add(1), self.answered.unwrap_or(u64::MAX).saturating_add(1))
+        (
+            self.invoked.saturating_add(1),
+            self.answered.unwrap_or(u64::MAX).saturating_add(1),
+        )
     }
 }
 
@@ -83,7 +94,10 @@ impl fmt::Display for NotLinearizable {
             Self::FromNowhere { value } => write!(f, "{value:?} was seen before it was written"),
             Self::WrittenTwice { value } => write!(f, "{value} was written twice"),
             Self::BothFirst { one, other } => {
-                write!(f, "{one:?} was seen or written before {other:?}, and {other:?} before {one:?}")
+                write!(
+                    f,
+                    "{one:?} was seen or written before {other:?}, and {other:?} before {one:?}"
+                )
             }
         }
     }
@@ -107,20 +121,30 @@ struct Zone {
 pub fn check(calls: &[Call]) -> Result<(), NotLinearizable> {
     let zones = zones(calls)?;
     // Forward zones: the register must hold the value from the earliest response to the latest invocation, so they must not overlap.
-    let (mut forward, backward): (Vec<Zone>, Vec<Zone>) =
-        zones.into_values().partition(|zone| zone.earliest_response < zone.latest_invocation);
+    let (mut forward, backward): (Vec<Zone>, Vec<Zone>) = zones
+        .into_values()
+        .partition(|zone| zone.earliest_response < zone.latest_invocation);
     forward.sort_unstable_by_key(|zone| zone.earliest_response);
     for pair in forward.windows(2) {
         if pair[1].earliest_response < pair[0].latest_invocation {
-            return Err(NotLinearizable::BothFirst { one: pair[0].value, other: pair[1].value });
+            return Err(NotLinearizable::BothFirst {
+                one: pair[0].value,
+                other: pair[1].value,
+            });
         }
     }
     // Backward zones: the register must hold the value at some instant in the zone, so no forward zone may contain the zone.
     for zone in backward {
-        let before = forward.partition_point(|other| other.earliest_response < zone.latest_invocation);
-        let Some(other) = before.checked_sub(1).map(|at| forward[at]) else { continue };
+        let before =
+            forward.partition_point(|other| other.earliest_response < zone.latest_invocation);
+        let Some(other) = before.checked_sub(1).map(|at| forward[at]) else {
+            continue;
+        };
         if zone.earliest_response < other.latest_invocation {
-            return Err(NotLinearizable::BothFirst { one: other.value, other: zone.value });
+            return Err(NotLinearizable::BothFirst {
+                one: other.value,
+                other: zone.value,
+            });
         }
     }
     Ok(())
@@ -153,7 +177,10 @@ fn zones(calls: &[Call]) -> Result<BTreeMap<Option<u64>, Zone>, NotLinearizable>
     if let Some(zone) = zones.get_mut(&None) {
         (zone.earliest_response, zone.written) = (0, Some(0));
     }
-    let unwritten = |zone: &&Zone| zone.written.is_none_or(|written| zone.earliest_read_response < written);
+    let unwritten = |zone: &&Zone| {
+        zone.written
+            .is_none_or(|written| zone.earliest_read_response < written)
+    };
     match zones.values().find(unwritten) {
         Some(zone) => Err(NotLinearizable::FromNowhere { value: zone.value }),
         None => Ok(zones),

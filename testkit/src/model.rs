@@ -59,12 +59,17 @@ impl Model {
 
     /// Returns the index of the last entry, or the compacted index if there is no entry.
     pub fn last(&self) -> Index {
-        self.entries.keys().next_back().copied().unwrap_or(self.compacted)
+        self.entries
+            .keys()
+            .next_back()
+            .copied()
+            .unwrap_or(self.compacted)
     }
 
     /// Describes the first difference between the model and the summary and entries of a storage. Returns `None` if they agree.
     pub fn difference(&self, summary: &LogSummary, entries: &[Entry]) -> Option<String> {
-        self.difference_of_summary(summary).or_else(|| self.difference_of_entries(entries))
+        self.difference_of_summary(summary)
+            .or_else(|| self.difference_of_entries(entries))
     }
 
     /// Describes the first difference between the model and the entries of a storage.
@@ -74,13 +79,17 @@ impl Model {
             match entries.get(at) {
                 None => return Some(format!("{entry:?} is not read")),
                 Some(found) if found == *entry => {}
-                Some(found) if found.index == entry.index && found.generation == entry.generation => {
+                Some(found)
+                    if found.index == entry.index && found.generation == entry.generation =>
+                {
                     return Some(format!("{entry:?} is read with other contents"));
                 }
                 Some(found) => return Some(format!("{found:?} is read in place of {entry:?}")),
             }
         }
-        entries.get(expected.len()).map(|found| format!("{found:?} is read and should not be there"))
+        entries
+            .get(expected.len())
+            .map(|found| format!("{found:?} is read and should not be there"))
     }
 
     fn difference_of_summary(&self, summary: &LogSummary) -> Option<String> {
@@ -90,7 +99,11 @@ impl Model {
             .flat_map(|run| (run.first.0..=run.last.0).map(|index| (Index(index), run.generation)));
         // Takes 1 more than expected, so that a corrupt run with a huge range is detected without iterating it.
         let runs: Vec<_> = runs.take(self.entries.len() + 1).collect();
-        let expected: Vec<_> = self.entries.iter().map(|(index, entry)| (*index, entry.generation)).collect();
+        let expected: Vec<_> = self
+            .entries
+            .iter()
+            .map(|(index, entry)| (*index, entry.generation))
+            .collect();
         let is_membership = |entry: &&Entry| entry.kind == EntryKind::Membership;
         let memberships: Vec<_> = self.entries.values().filter(is_membership).collect();
         let reported: Vec<_> = summary.memberships().iter().collect();

@@ -13,6 +13,8 @@ pub fn requested_seeds() -> Option<Range<u64>> {
     let (first, end) = value.split_once("..").unwrap_or(("0", &value));
     match (first.parse(), end.parse()) {
         (Ok(first), Ok(end)) => Some(first..end),
-        _ => panic!("invalid QUORATE_SEEDS {value:?}: use a range such as 7..8, or a number of seeds"),
+        _ => panic!(
+            "invalid QUORATE_SEEDS {value:?}: use a range such as 7..8, or a number of seeds"
+        ),
     }
 }

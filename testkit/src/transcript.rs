@@ -95,9 +95,10 @@ pub fn play<E: Engine>(
             continue;
         };
         let before = player.statuses();
-        player
-            .execute(command)
-            .map_err(|what| Wrong { line: number + 1, what: format!("`{command}`: {what}") })?;
+        player.execute(command).map_err(|what| Wrong {
+            line: number + 1,
+            what: format!("`{command}`: {what}"),
+        })?;
         let _ = writeln!(out, "{line}");
         player.print_changes(&before, &mut out);
     }
@@ -114,11 +115,18 @@ pub fn check_directory<E: Engine>(
     hard_state: Option<HardState>,
 ) {
     let directory = directory.as_ref();
-    let entries = fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
-    let mut paths: Vec<_> = entries.filter_map(|entry| Some(entry.ok()?.path())).collect();
+    let entries =
+        fs::read_dir(directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()));
+    let mut paths: Vec<_> = entries
+        .filter_map(|entry| Some(entry.ok()?.path()))
+        .collect();
     paths.retain(|path| path.extension().is_some_and(|kind| kind == "txt"));
     paths.sort();
-    assert!(!paths.is_empty(), "{} holds no transcript", directory.display());
+    assert!(
+        !paths.is_empty(),
+        "{} holds no transcript",
+        directory.display()
+    );
     for path in paths {
         let name = path.display();
         let golden = fs::read_to_string(&path).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -127,8 +135,12 @@ pub fn check_directory<E: Engine>(
         if std::env::var("QUORATE_BLESS").is_ok() {
             fs::write(&path, played).unwrap_or_else(|error| panic!("{name}: {error}"));
         } else {
-            let differs = golden.lines().zip(played.lines()).position(|(one, other)| one != other);
-            let at = differs.map_or(golden.lines().count().min(played.lines().count()), |at| at) + 1;
+            let differs = golden
+                .lines()
+                .zip(played.lines())
+                .position(|(one, other)| one != other);
+            let at =
+                differs.map_or(golden.lines().count().min(played.lines().count()), |at| at) + 1;
             assert!(
                 golden == played,
                 "{name}:{at}: the output differs; if the new output is correct, run again with QUORATE_BLESS=1\n{played}"
@@ -167,9 +179,19 @@ impl<E: Engine> Player<E> {
                 let options = self.options.clone();
                 self.bench = Workbench::with_limits(number(count)?, options, 1, self.limits);
             }
-            ["disk", node, "round", round, "snapshot", snapshot, "log", ref rounds @ ..] => {
+            [
+                "disk",
+                node,
+                "round",
+                round,
+                "snapshot",
+                snapshot,
+                "log",
+                ref rounds @ ..,
+            ] => {
                 let (node, snapshot) = (self.node(node)?, Index(number(snapshot)?));
-                self.bench.start_on(node, self.in_round(round)?, snapshot, &numbers(rounds)?);
+                self.bench
+                    .start_on(node, self.in_round(round)?, snapshot, &numbers(rounds)?);
             }
             ["disk", node, "round", round] => {
                 let node = self.node(node)?;
@@ -183,9 +205,13 @@ impl<E: Engine> Player<E> {
             }
             ["read", node] => self.choose(Choice::Read(self.node(node)?))?,
             ["deliver"] => self.move_packets(None, true),
-            ["deliver", from, to] => self.move_packets(Some((self.node(from)?, self.node(to)?)), true),
+            ["deliver", from, to] => {
+                self.move_packets(Some((self.node(from)?, self.node(to)?)), true)
+            }
             ["lose"] => self.move_packets(None, false),
-            ["lose", from, to] => self.move_packets(Some((self.node(from)?, self.node(to)?)), false),
+            ["lose", from, to] => {
+                self.move_packets(Some((self.node(from)?, self.node(to)?)), false)
+            }
             ["unreachable", node, peer] => {
                 let (node, peer) = (self.node(node)?, self.node(peer)?);
                 self.bench.report_unreachable(node, peer);
@@ -209,7 +235,8 @@ impl<E: Engine> Player<E> {
             ["heal"] => self.groups.clear(),
             ["settle"] => {
                 let groups = self.groups.clone();
-                self.bench.settle_without(|from, to| groups.get(&from) != groups.get(&to), PACKETS_MAX);
+                self.bench
+                    .settle_without(|from, to| groups.get(&from) != groups.get(&to), PACKETS_MAX);
             }
             ["expect", ..] => return self.expect(&words[1..]),
             _ => return Err("is no line of this language".to_owned()),
@@ -221,19 +248,31 @@ impl<E: Engine> Player<E> {
         let found = match words {
             ["leader", node] => (self.bench.leader(), Some(self.node(node)?)).mismatch(),
             ["no", "leader"] => (self.bench.leader(), None).mismatch(),
-            ["commit", node, index] => (self.state_of(self.node(node)?).commit, number(index)?).mismatch(),
-            ["round", node, round] => (self.state_of(self.node(node)?).round, number(round)?).mismatch(),
-            ["log", node, rounds @ ..] => (self.state_of(self.node(node)?).log, numbers(rounds)?).mismatch(),
-            ["disk", node, found @ ..] => {
-                (rounds(self.bench.member(self.node(node)?).disk.durable()), numbers(found)?).mismatch()
+            ["commit", node, index] => {
+                (self.state_of(self.node(node)?).commit, number(index)?).mismatch()
             }
+            ["round", node, round] => {
+                (self.state_of(self.node(node)?).round, number(round)?).mismatch()
+            }
+            ["log", node, rounds @ ..] => {
+                (self.state_of(self.node(node)?).log, numbers(rounds)?).mismatch()
+            }
+            ["disk", node, found @ ..] => (
+                rounds(self.bench.member(self.node(node)?).disk.durable()),
+                numbers(found)?,
+            )
+                .mismatch(),
             ["packets", from, to, count] => {
                 let (from, to) = (self.node(from)?, self.node(to)?);
                 (self.in_flight(from, to).count() as u64, number(count)?).mismatch()
             }
             ["progress", node, peer, matched, next] => {
                 let expected = (number(matched)?, number(next)?);
-                (self.progress(self.node(node)?, self.node(peer)?), Some(expected)).mismatch()
+                (
+                    self.progress(self.node(node)?, self.node(peer)?),
+                    Some(expected),
+                )
+                    .mismatch()
             }
             _ => Some("is not a known expectation".to_owned()),
         };
@@ -242,7 +281,9 @@ impl<E: Engine> Player<E> {
 
     /// Returns the operation that writes the hard state of a member in `round`.
     fn in_round(&self, round: &str) -> Result<Op, String> {
-        let hard_state = self.hard_state.ok_or("this test does not say how to make up a disk")?;
+        let hard_state = self
+            .hard_state
+            .ok_or("this test does not say how to make up a disk")?;
         Ok(Op::HardState(hard_state(number(round)?)))
     }
 
@@ -251,12 +292,19 @@ impl<E: Engine> Player<E> {
     }
 
     fn in_flight(&self, from: NodeId, to: NodeId) -> impl Iterator<Item = &Packet<E::Message>> {
-        self.bench.packets().iter().filter(move |packet| (packet.from, packet.to) == (from.0, to.0))
+        self.bench
+            .packets()
+            .iter()
+            .filter(move |packet| (packet.from, packet.to) == (from.0, to.0))
     }
 
     fn show(&mut self, from: NodeId, to: NodeId) {
         let describe = |packet: &Packet<E::Message>| {
-            let rounds: Vec<u64> = packet.entries.iter().map(|entry| entry.generation.round).collect();
+            let rounds: Vec<u64> = packet
+                .entries
+                .iter()
+                .map(|entry| entry.generation.round)
+                .collect();
             format!("{from} to {to}: {:?}, entries {rounds:?}", packet.message)
         };
         self.shown = self.in_flight(from, to).map(describe).collect();
@@ -274,14 +322,19 @@ impl<E: Engine> Player<E> {
     /// Delivers or drops the packets that are in flight now: all of them, or those from one node to another.
     fn move_packets(&mut self, link: Option<(NodeId, NodeId)>, arrive: bool) {
         let groups = self.groups.clone();
-        self.bench.lose(|packet| groups.get(&NodeId(packet.from)) != groups.get(&NodeId(packet.to)));
+        self.bench
+            .lose(|packet| groups.get(&NodeId(packet.from)) != groups.get(&NodeId(packet.to)));
         let is_selected = |packet: &Packet<E::Message>| {
             link.is_none_or(|(from, to)| (from.0, to.0) == (packet.from, packet.to))
         };
         let (count, mut position) = (self.bench.packets().len(), 0);
         for _ in 0..count {
             if self.bench.packets().get(position).is_some_and(is_selected) {
-                self.bench.choose(&if arrive { Choice::Deliver(position) } else { Choice::Lose(position) });
+                self.bench.choose(&if arrive {
+                    Choice::Deliver(position)
+                } else {
+                    Choice::Lose(position)
+                });
             } else {
                 position += 1;
             }
@@ -296,19 +349,34 @@ impl<E: Engine> Player<E> {
                 groups.insert(self.node(word)?, group);
             }
         }
-        let missing = self.bench.nodes().into_iter().find(|node| !groups.contains_key(node));
-        missing.map_or(Ok(groups), |node| Err(format!("node {node} is in no group")))
+        let missing = self
+            .bench
+            .nodes()
+            .into_iter()
+            .find(|node| !groups.contains_key(node));
+        missing.map_or(Ok(groups), |node| {
+            Err(format!("node {node} is in no group"))
+        })
     }
 
     fn node(&self, word: &str) -> Result<NodeId, String> {
         let node = NodeId(number(word)?);
-        self.bench.nodes().contains(&node).then_some(node).ok_or_else(|| format!("there is no node {node}"))
+        self.bench
+            .nodes()
+            .contains(&node)
+            .then_some(node)
+            .ok_or_else(|| format!("there is no node {node}"))
     }
 
     fn state_of(&self, node: NodeId) -> MemberState {
         let member = self.bench.member(node);
         let Some(status) = member.engine.as_ref().map(Engine::standing) else {
-            return MemberState { role: Role::Follower, round: 0, log: Vec::new(), commit: 0 };
+            return MemberState {
+                role: Role::Follower,
+                round: 0,
+                log: Vec::new(),
+                commit: 0,
+            };
         };
         MemberState {
             role: status.role,
@@ -319,7 +387,11 @@ impl<E: Engine> Player<E> {
     }
 
     fn statuses(&self) -> BTreeMap<NodeId, MemberState> {
-        self.bench.nodes().into_iter().map(|node| (node, self.state_of(node))).collect()
+        self.bench
+            .nodes()
+            .into_iter()
+            .map(|node| (node, self.state_of(node)))
+            .collect()
     }
 
     /// Prints the output of `show`, and the state of each member that has changed.
@@ -328,8 +400,16 @@ impl<E: Engine> Player<E> {
             let _ = writeln!(out, "  {line}");
         }
         for (node, state) in self.statuses() {
-            let MemberState { role, round, log, commit } = &state;
-            let now = format!("{} of round {round}, log {log:?}, commit {commit}", role.as_str());
+            let MemberState {
+                role,
+                round,
+                log,
+                commit,
+            } = &state;
+            let now = format!(
+                "{} of round {round}, log {log:?}, commit {commit}",
+                role.as_str()
+            );
             let was = before.get(&node);
             if was.is_some_and(|was| *was != state) {
                 let _ = writeln!(out, "  node {node} is {now}");
@@ -350,7 +430,8 @@ impl<T: PartialEq + std::fmt::Debug> Mismatch for (T, T) {
 }
 
 fn number(word: &str) -> Result<u64, String> {
-    word.parse().map_err(|_| format!("`{word}` is not a number"))
+    word.parse()
+        .map_err(|_| format!("`{word}` is not a number"))
 }
 
 fn numbers(words: &[&str]) -> Result<Vec<u64>, String> {
@@ -358,11 +439,18 @@ fn numbers(words: &[&str]) -> Result<Vec<u64>, String> {
 }
 
 fn rounds(log: &Image) -> Vec<u64> {
-    log.entries().values().map(|entry| entry.generation.round).collect()
+    log.entries()
+        .values()
+        .map(|entry| entry.generation.round)
+        .collect()
 }
 
 fn possible(happened: bool) -> Result<(), String> {
-    if happened { Ok(()) } else { Err("cannot happen now".to_owned()) }
+    if happened {
+        Ok(())
+    } else {
+        Err("cannot happen now".to_owned())
+    }
 }
 
 // Released name.

@@ -41,12 +41,19 @@ async fn node_after_disk_loss_recovers_from_peers() {
     let one = start(&network, dir.path(), 1, all).await.unwrap();
     let two = start(&network, dir.path(), 2, all).await.unwrap();
     let alone = one.read("a").await.unwrap_err();
-    assert!(alone.to_string().ends_with("node 3 has not answered; start it"), "{alone}");
+    assert!(
+        alone
+            .to_string()
+            .ends_with("node 3 has not answered; start it"),
+        "{alone}"
+    );
 
     let three = start(&network, dir.path(), 3, all).await.unwrap();
     // Enough changes that the journal is rewritten.
     for number in 0..5000 {
-        one.change("count", Change::Put(number.to_string().into())).await.unwrap();
+        one.change("count", Change::Put(number.to_string().into()))
+            .await
+            .unwrap();
     }
     stop(three, dir.path(), 3).await;
     one.change("a", Change::Put("kept".into())).await.unwrap();
@@ -57,7 +64,10 @@ async fn node_after_disk_loss_recovers_from_peers() {
     stop(one, dir.path(), 1).await;
     let two = start(&network, dir.path(), 2, all).await.unwrap();
     let three = start(&network, dir.path(), 3, all).await.unwrap();
-    assert!(matches!(two.read("a").await, Err(RegisterError::TakesNoPart { .. })));
+    assert!(matches!(
+        two.read("a").await,
+        Err(RegisterError::TakesNoPart { .. })
+    ));
     assert_eq!(three.read("a").await, Err(RegisterError::NotDone));
 
     let one = start(&network, dir.path(), 1, all).await.unwrap();
@@ -68,7 +78,10 @@ async fn node_after_disk_loss_recovers_from_peers() {
 
     stop(two, dir.path(), 2).await;
     let refused = start(&network, dir.path(), 2, [1, 2, 4]).await.unwrap_err();
-    assert!(refused.to_string().contains("name the former ones"), "{refused}");
+    assert!(
+        refused.to_string().contains("name the former ones"),
+        "{refused}"
+    );
     let two = start(&network, dir.path(), 2, all).await.unwrap();
     assert_eq!(
         two.read("a").await.unwrap().value,
@@ -79,7 +92,10 @@ async fn node_after_disk_loss_recovers_from_peers() {
 
 async fn refusal(config: impl Into<RegistersConfig>) -> String {
     let transport = LocalNetwork::new().transport(1);
-    Registers::start(config, MemoryLog::new(), transport, SystemClock::new()).await.unwrap_err().to_string()
+    Registers::start(config, MemoryLog::new(), transport, SystemClock::new())
+        .await
+        .unwrap_err()
+        .to_string()
 }
 
 #[tokio::test]
@@ -90,7 +106,10 @@ async fn timeout_out_of_range_is_refused_with_name_and_range() {
         "the option retry_after is 0ns; it may be 1 ms to 1_000_000 days (100 ms by default)"
     );
     let refused = refusal(config.deadline(Duration::MAX)).await;
-    assert!(refused.starts_with("the option deadline is 18446744073709551615."), "{refused}");
+    assert!(
+        refused.starts_with("the option deadline is 18446744073709551615."),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
@@ -100,10 +119,19 @@ async fn the_released_options_have_the_same_defaults_and_checks() {
 
     let released = Keepers::new("registers", 1, [1]);
     assert_eq!(released.times, Timeouts::default());
-    assert_eq!(RegistersConfig::from(released.clone()), RegistersConfig::new("registers", 1, [1]));
-    let times = Timeouts { deadline: Duration::from_nanos(7), ..released.times };
+    assert_eq!(
+        RegistersConfig::from(released.clone()),
+        RegistersConfig::new("registers", 1, [1])
+    );
+    let times = Timeouts {
+        deadline: Duration::from_nanos(7),
+        ..released.times
+    };
     let refused = refusal(Keepers { times, ..released }).await;
-    assert!(refused.starts_with("the option deadline is 7ns"), "{refused}");
+    assert!(
+        refused.starts_with("the option deadline is 7ns"),
+        "{refused}"
+    );
 }
 
 const RETRY_MAX: Duration = Duration::from_secs(600);
@@ -113,14 +141,21 @@ async fn options_at_range_bounds_serve_and_go_idle() {
     let mut options = Vec::new();
     let _ = RegistersConfig::default().choose(&mut |option, range| {
         // With a retry interval of a year, a lost message would stall requests for a year.
-        let maximum = if option == "retry_after" { RETRY_MAX.as_nanos() } else { *range.end() };
+        let maximum = if option == "retry_after" {
+            RETRY_MAX.as_nanos()
+        } else {
+            *range.end()
+        };
         options.extend([(option, *range.start()), (option, maximum)]);
         None
     });
     assert!(options.len() >= 4, "{options:?}");
     for (name, value) in options {
-        let (network, clock, io_count) =
-            (LocalNetwork::new(), VirtualClock::begin(), Arc::new(AtomicU64::new(0)));
+        let (network, clock, io_count) = (
+            LocalNetwork::new(),
+            VirtualClock::begin(),
+            Arc::new(AtomicU64::new(0)),
+        );
         let mut nodes = Vec::new();
         for id in 1..=3_u64 {
             let config = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
@@ -133,13 +168,21 @@ async fn options_at_range_bounds_serve_and_go_idle() {
             let transport = Watched(network.transport(id), move |_, _: &_| {
                 frames.fetch_add(1, Ordering::Relaxed);
             });
-            nodes.push(Registers::start(config, log, transport, clock.clone()).await.unwrap());
+            nodes.push(
+                Registers::start(config, log, transport, clock.clone())
+                    .await
+                    .unwrap(),
+            );
         }
         // The first node contacted its peers before they started, so wait for its retry.
         tokio::time::sleep(RETRY_MAX * 2).await;
         for (node, version) in nodes.iter().zip(1..) {
             let changed = node.change("a", Change::Put("b".into())).await;
-            assert_eq!(changed.map(|answer| answer.version), Ok(version), "{name} of {value}");
+            assert_eq!(
+                changed.map(|answer| answer.version),
+                Ok(version),
+                "{name} of {value}"
+            );
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert!(io_count.swap(0, Ordering::Relaxed) > 0);
@@ -157,25 +200,50 @@ async fn full_disk_and_panic_are_reported() {
     let (network, disk) = (LocalNetwork::new(), Arc::<DiskFaults>::default());
     let mut nodes = Vec::new();
     for id in 1..=3_u64 {
-        let log = FaultyLog(MemoryLog::new(), if id == 1 { disk.clone() } else { Arc::default() });
+        let log = FaultyLog(
+            MemoryLog::new(),
+            if id == 1 {
+                disk.clone()
+            } else {
+                Arc::default()
+            },
+        );
         let settings = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
-        nodes.push(Registers::start(settings, log, network.transport(id), SystemClock::new()).await.unwrap());
+        nodes.push(
+            Registers::start(settings, log, network.transport(id), SystemClock::new())
+                .await
+                .unwrap(),
+        );
     }
     let put = |value: &'static str| Change::Put(value.into());
     while nodes[0].change("a", put("1")).await.is_err() {}
 
     disk.used_percent.store(100, Ordering::Relaxed);
-    assert_eq!(nodes[0].change("a", put("2")).await, Err(RegisterError::StorageFull));
+    assert_eq!(
+        nodes[0].change("a", put("2")).await,
+        Err(RegisterError::StorageFull)
+    );
     let change_id = Registers::new_change_id().unwrap();
     let again = nodes[0].retry_change("a", change_id, put("1")).await;
-    assert_eq!(again, Err(RegisterError::Unknown), "the first attempt may have taken effect");
-    assert_eq!(nodes[1].change("a", put("2")).await.unwrap().version, 2, "the others continue");
+    assert_eq!(
+        again,
+        Err(RegisterError::Unknown),
+        "the first attempt may have taken effect"
+    );
+    assert_eq!(
+        nodes[1].change("a", put("2")).await.unwrap().version,
+        2,
+        "the others continue"
+    );
     disk.used_percent.store(0, Ordering::Relaxed);
     assert_eq!(nodes[0].change("a", put("3")).await.unwrap().version, 3);
 
     assert_eq!(nodes[0].stopped(), None);
     disk.panics.store(true, Ordering::Relaxed);
-    assert_eq!(nodes[0].change("a", put("4")).await, Err(RegisterError::Stopped));
+    assert_eq!(
+        nodes[0].change("a", put("4")).await,
+        Err(RegisterError::Stopped)
+    );
     let cause = nodes[0].stopped().unwrap();
     assert_eq!(&*cause, "a part of it panicked: the disk has failed");
 }
@@ -187,12 +255,21 @@ async fn peer_of_other_cluster_is_refused_with_reason() {
     let mut nodes = Vec::new();
     for (id, cluster) in [(1_u64, "north"), (2, "south")] {
         let settings = RegistersConfig::new(cluster, id, [1_u64, 2]);
-        let node = Registers::start(settings, MemoryLog::new(), network.transport(id), SystemClock::new());
+        let node = Registers::start(
+            settings,
+            MemoryLog::new(),
+            network.transport(id),
+            SystemClock::new(),
+        );
         nodes.push(node.await.unwrap());
     }
     for node in &nodes {
         let find = async || node.connections().into_iter().find_map(|peer| peer.refusal);
         let refusal = eventually("a refusal", find).await;
-        assert!(refusal.reason.contains("belongs to the cluster"), "{}", refusal.reason);
+        assert!(
+            refusal.reason.contains("belongs to the cluster"),
+            "{}",
+            refusal.reason
+        );
     }
 }

@@ -13,7 +13,9 @@ macro_rules! engine {
         #[test]
         fn $name() {
             println!("engine {}", <$engine as quorate::engine::Engine>::NAME);
-            conformance::engine::<$engine>(&<$engine as quorate::engine::Engine>::Options::default());
+            conformance::engine::<$engine>(
+                &<$engine as quorate::engine::Engine>::Options::default(),
+            );
         }
     };
 }
@@ -64,19 +66,30 @@ impl StateMachine for Wrong {
 fn flawed_state_machines_are_rejected_with_promise() {
     let promises = ["1 (Deterministic)", "2 (Total)", "3 (Restorable)"];
     for (how, promise) in (1..).zip(promises) {
-        let make = || Wrong { how, ..Wrong::default() };
+        let make = || Wrong {
+            how,
+            ..Wrong::default()
+        };
         let message = match how {
             2 => conformance::state_machine::total(&make, &commands),
             _ => conformance::state_machine::all(make, commands),
         };
-        let message = message.expect_err("the state machine has a flaw").to_string();
-        assert!(message.starts_with(&format!("StateMachine promise {promise}")), "{message}");
+        let message = message
+            .expect_err("the state machine has a flaw")
+            .to_string();
+        assert!(
+            message.starts_with(&format!("StateMachine promise {promise}")),
+            "{message}"
+        );
     }
 }
 
 /// A command whose 2 fields are swapped by an encoding round trip. The fields have the same type, so only a comparison detects the swap.
 #[derive(Serialize, Deserialize)]
-struct Swapped(#[serde(skip_serializing)] u8, #[serde(skip_deserializing)] u8);
+struct Swapped(
+    #[serde(skip_serializing)] u8,
+    #[serde(skip_deserializing)] u8,
+);
 
 #[derive(Clone, Serialize, Deserialize)]
 struct First;
@@ -94,6 +107,11 @@ impl StateMachine for First {
 
 #[test]
 fn command_that_changes_in_its_encoding_is_reported() {
-    let broken = conformance::state_machine::all(|| First, || vec![Swapped(0, 5)]).unwrap_err().to_string();
-    assert!(broken.contains("command 0 is refused") && broken.contains("::Swapped`"), "{broken}");
+    let broken = conformance::state_machine::all(|| First, || vec![Swapped(0, 5)])
+        .unwrap_err()
+        .to_string();
+    assert!(
+        broken.contains("command 0 is refused") && broken.contains("::Swapped`"),
+        "{broken}"
+    );
 }

@@ -20,8 +20,12 @@ const SEGMENT_BYTES: u64 = 16 << 10;
 
 fn in_a_directory() -> impl FnMut() -> FileLog {
     let directory = tempfile::tempdir().expect("a directory");
-    let config = FileLogConfig::default().segment_bytes(SEGMENT_BYTES).inline(false);
-    move || FileLog::open_with_config(directory.path().join("log"), config).expect("the log was closed")
+    let config = FileLogConfig::default()
+        .segment_bytes(SEGMENT_BYTES)
+        .inline(false);
+    move || {
+        FileLog::open_with_config(directory.path().join("log"), config).expect("the log was closed")
+    }
 }
 
 #[test]
@@ -41,8 +45,13 @@ fn file_log_when_the_power_fails() {
         move |fails_at| {
             disk.crash();
             let power_off_at = fails_at.map(|n| disk.counts().operations + n);
-            disk.set_faults(Faults { power_off_at, ..Faults::default() });
-            let config = FileLogConfig::default().segment_bytes(SEGMENT_BYTES).inline(true);
+            disk.set_faults(Faults {
+                power_off_at,
+                ..Faults::default()
+            });
+            let config = FileLogConfig::default()
+                .segment_bytes(SEGMENT_BYTES)
+                .inline(true);
             FileLog::open_in_with_config(disk.folder("/log"), config)
         }
     });
@@ -76,15 +85,24 @@ async fn over_tcp_with(secure: impl Fn(NodeId, Tcp) -> Tcp) -> [Tcp; 3] {
     for node in [1, 2, 3].map(NodeId) {
         listeners.push((node, Tcp::listen("127.0.0.1:0").await.expect("a free port")));
     }
-    let peers: Vec<_> = listeners.iter().map(|(node, listener)| (*node, listener.local_addr())).collect();
+    let peers: Vec<_> = listeners
+        .iter()
+        .map(|(node, listener)| (*node, listener.local_addr()))
+        .collect();
     // Smaller queues fill sooner.
     let (data_queue_bytes_max, bulk_queue_bytes_max) = (24 << 20, 24 << 20);
     let config = TcpConfig::default()
         .data_queue_bytes_max(data_queue_bytes_max)
         .bulk_queue_bytes_max(bulk_queue_bytes_max);
     let ends = listeners.into_iter();
-    let ends = ends
-        .map(|(node, listener)| secure(node, listener.with_peers(node, &peers).with_config(config.clone())));
+    let ends = ends.map(|(node, listener)| {
+        secure(
+            node,
+            listener
+                .with_peers(node, &peers)
+                .with_config(config.clone()),
+        )
+    });
     ends.collect::<Vec<_>>().try_into().expect("three ends")
 }
 
@@ -96,7 +114,8 @@ async fn tcp() {
 #[tokio::test]
 async fn tcp_with_a_secret() {
     let secret = Secret::new("a secret that all members share").expect("the secret is long enough");
-    conformance::transport(async || over_tcp_with(|_, tcp| tcp.with_secret(secret.clone())).await).await;
+    conformance::transport(async || over_tcp_with(|_, tcp| tcp.with_secret(secret.clone())).await)
+        .await;
 }
 
 #[tokio::test]
@@ -104,7 +123,9 @@ async fn tcp_on_in_memory_streams() {
     conformance::transport(async || {
         let network = DuplexNetwork::default();
         let peers = [(1, "one"), (2, "two"), (3, "three")];
-        let config = TcpConfig::default().data_queue_bytes_max(24 << 20).bulk_queue_bytes_max(24 << 20);
+        let config = TcpConfig::default()
+            .data_queue_bytes_max(24 << 20)
+            .bulk_queue_bytes_max(24 << 20);
         peers.map(|(node, address)| {
             let (sender, incoming) = Incoming::channel();
             network.listen(address, move |stream| sender.send(stream));

@@ -93,7 +93,16 @@ impl ReopenableLog {
     pub(crate) fn on(disk: &SharedDisk, flaw: Flaw, snapshot_flaw: SnapshotFlaw) -> Self {
         let (disk, memory) = (disk.clone(), MemoryLog::new());
         let (newest, compacted) = (WriteSeq(0), Index::ZERO);
-        Self { disk, memory, flaw, snapshot_flaw, waiting: Vec::new(), newest, compacted, failed: false }
+        Self {
+            disk,
+            memory,
+            flaw,
+            snapshot_flaw,
+            waiting: Vec::new(),
+            newest,
+            compacted,
+            failed: false,
+        }
     }
 
     /// Returns `batch` as modified by the log's flaw.
@@ -103,7 +112,9 @@ impl ReopenableLog {
         let loses = self.flaw == Flaw::LosesHints && batch.is_lazy();
         for op in batch.into_ops() {
             match op {
-                Op::Put(entry) if entry.index <= self.compacted && self.flaw == Flaw::Resurrects => {
+                Op::Put(entry)
+                    if entry.index <= self.compacted && self.flaw == Flaw::Resurrects =>
+                {
                     lock(&self.disk).resurrected.push(entry);
                 }
                 Op::Put(entry) if self.flaw == Flaw::AppendsOnly => {
@@ -157,22 +168,34 @@ impl LogStorage for ReopenableLog {
             && owner.node == identity.node
             && owner.engine == identity.engine;
         if !same && self.flaw != Flaw::AcceptsAnyOwner {
-            return Err(StorageError::Unsupported { what: "this log is another's" });
+            return Err(StorageError::Unsupported {
+                what: "this log is another's",
+            });
         }
         disk.stores += 1;
-        let number = if self.flaw == Flaw::ChangesStoreId { disk.stores } else { 1 };
+        let number = if self.flaw == Flaw::ChangesStoreId {
+            disk.stores
+        } else {
+            1
+        };
         let batches = disk.batches.clone();
         drop(disk);
         for batch in batches {
-            let compactions = batch
-                .ops()
-                .iter()
-                .filter_map(|op| if let Op::Compact { upto, .. } = op { Some(*upto) } else { None });
+            let compactions = batch.ops().iter().filter_map(|op| {
+                if let Op::Compact { upto, .. } = op {
+                    Some(*upto)
+                } else {
+                    None
+                }
+            });
             self.compacted = compactions.fold(self.compacted, Index::max);
             self.memory.submit(WriteSeq(0), batch)?;
         }
         let recovered = self.memory.attach(identity)?;
-        Ok(Recovered { store: StoreId(u128::from(number)), ..recovered })
+        Ok(Recovered {
+            store: StoreId(u128::from(number)),
+            ..recovered
+        })
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
@@ -184,7 +207,8 @@ impl LogStorage for ReopenableLog {
             self.write()?;
             let mut ops: Vec<_> = batch.into_ops().collect();
             let rest = ops.split_off(ops.len() / 2);
-            self.waiting.extend([ops.into_iter().collect(), rest.into_iter().collect()]);
+            self.waiting
+                .extend([ops.into_iter().collect(), rest.into_iter().collect()]);
             let first = self.waiting.remove(0);
             lock(&self.disk).batches.push(first.clone());
             return self.memory.submit(seq, first);
@@ -199,7 +223,10 @@ impl LogStorage for ReopenableLog {
         }
         let late = self.flaw == Flaw::WritesLate;
         if self.waiting.is_empty() {
-            return self.memory.poll_durable(cx).map(|report| report.map(|_| self.newest));
+            return self
+                .memory
+                .poll_durable(cx)
+                .map(|report| report.map(|_| self.newest));
         }
         let unwritten = if late { self.waiting.pop() } else { None };
         let written = self.write();
@@ -215,7 +242,11 @@ impl LogStorage for ReopenableLog {
     }
 
     fn reader(&self) -> ReopenableReader {
-        ReopenableReader { disk: self.disk.clone(), memory: self.memory.reader(), flaw: self.flaw }
+        ReopenableReader {
+            disk: self.disk.clone(),
+            memory: self.memory.reader(),
+            flaw: self.flaw,
+        }
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
@@ -233,13 +264,23 @@ pub(crate) struct ReopenableReader {
 
 #[async_trait]
 impl LogReader for ReopenableReader {
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn read(
+        &self,
+        range: Range<Index>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
         let unlimited = self.flaw == Flaw::ReadsTooMuch;
         let mut entries = lock(&self.disk).resurrected.clone();
         entries.retain(|entry| range.contains(&entry.index));
-        entries.extend(self.memory.read(range, if unlimited { usize::MAX } else { bytes_max }).await?);
+        entries.extend(
+            self.memory
+                .read(range, if unlimited { usize::MAX } else { bytes_max })
+                .await?,
+        );
         if self.flaw == Flaw::ReadsNothing
-            && entries.first().is_some_and(|entry| entry.record_len() > bytes_max)
+            && entries
+                .first()
+                .is_some_and(|entry| entry.record_len() > bytes_max)
         {
             entries.clear();
         }

@@ -6,19 +6,32 @@ use tests::jobs::{Command, DiskJobs, Flaw, Jobs};
 use crate::conformance::counters::{Counters, Defect};
 
 fn commands() -> Vec<Command> {
-    (0..40).map(|number| Command::drawn(number * 37, u32::from(number > 10))).collect()
+    (0..40)
+        .map(|number| Command::drawn(number * 37, u32::from(number > 10)))
+        .collect()
 }
 
 #[test]
 fn service_with_timers_and_versions_conforms() {
-    state_machine(|| Jobs::<true> { version: 1, ..Jobs::default() }, commands);
+    state_machine(
+        || Jobs::<true> {
+            version: 1,
+            ..Jobs::default()
+        },
+        commands,
+    );
     disk_state_machine(DiskJobs::opener(1, None), commands, DiskJobs::jobs);
 }
 
 #[test]
 fn command_above_machine_version_is_reported() {
     let broken = state_machine::total(&Jobs::<true>::default, &commands).unwrap_err();
-    assert!(broken.what.contains("it needs version 1, and `machine_version` is 0"), "{broken}");
+    assert!(
+        broken
+            .what
+            .contains("it needs version 1, and `machine_version` is 0"),
+        "{broken}"
+    );
 }
 
 #[test]
@@ -32,7 +45,8 @@ fn flawed_databases_are_rejected_with_promise() {
         (Flaw::ExportsFile, "::export"),
     ] {
         let broken =
-            disk_state_machine::all(DiskJobs::opener(1, Some(flaw)), commands, DiskJobs::jobs).unwrap_err();
+            disk_state_machine::all(DiskJobs::opener(1, Some(flaw)), commands, DiskJobs::jobs)
+                .unwrap_err();
         assert!(broken.promise.ends_with(promise), "{flaw:?}: {broken}");
     }
 }
@@ -51,7 +65,10 @@ fn restore_that_fails_for_agreed_version_is_rejected() {
     let make = || Counters::new(Some(Defect::RestoreFailsForVersion));
     // A single key has no hash order.
     let broken = state_machine::restorable(&make, &|| vec![1; 9]).unwrap_err();
-    assert!(broken.what.contains("cannot be restored: unknown format"), "{broken}");
+    assert!(
+        broken.what.contains("cannot be restored: unknown format"),
+        "{broken}"
+    );
 }
 
 #[test]
@@ -59,15 +76,30 @@ fn defects_in_methods_that_a_node_calls_are_rejected() {
     for (defect, promise, what) in [
         (Defect::BatchPanics, "(Total)", "no batches"),
         (Defect::AppliedPanics, "(Total)", "no index"),
-        (Defect::OmitsResponse, "(Total)", "gave 1 responses to 3 commands"),
+        (
+            Defect::OmitsResponse,
+            "(Total)",
+            "gave 1 responses to 3 commands",
+        ),
         (Defect::VersionAgreedPanics, "(Total)", "no versions"),
         (Defect::KeepsTimer, "(Total)", "must remove or postpone it"),
         (Defect::ReadsSecond, "(Deterministic)", "another response"),
         (Defect::ReadsThread, "(Deterministic)", "on another thread"),
-        (Defect::IteratesHashMap, "(Deterministic)", "another response"),
-        (Defect::RestoreMerges, "(Restorable)", "the restore keeps old data"),
+        (
+            Defect::IteratesHashMap,
+            "(Deterministic)",
+            "another response",
+        ),
+        (
+            Defect::RestoreMerges,
+            "(Restorable)",
+            "the restore keeps old data",
+        ),
     ] {
         let broken = check(Some(defect)).expect_err("the state machine has a defect");
-        assert!(broken.promise.ends_with(promise) && broken.what.contains(what), "{defect:?}: {broken}");
+        assert!(
+            broken.promise.ends_with(promise) && broken.what.contains(what),
+            "{defect:?}: {broken}"
+        );
     }
 }

@@ -21,8 +21,15 @@ pub(crate) struct Files {
 impl Files {
     /// Creates an empty disk. The log has few and small segments, so that a run frees many segments and copies their live entries.
     pub(crate) fn new(seed: u64) -> Self {
-        let config = FileLogConfig::default().inline(true).segment_bytes(16 << 10).shared_segments_max(3);
-        Self { disk: SimulatedDisk::new(seed), config, plan: FaultPlan::default() }
+        let config = FileLogConfig::default()
+            .inline(true)
+            .segment_bytes(16 << 10)
+            .shared_segments_max(3);
+        Self {
+            disk: SimulatedDisk::new(seed),
+            config,
+            plan: FaultPlan::default(),
+        }
     }
 
     fn operation_after(&self, others: u64) -> u64 {
@@ -39,7 +46,10 @@ impl Disk for Files {
 
     fn let_power_fail_after(&mut self, operations: u64) {
         let power_off_at = Some(self.operation_after(operations));
-        self.disk.set_faults(Faults { power_off_at, ..Faults::default() });
+        self.disk.set_faults(Faults {
+            power_off_at,
+            ..Faults::default()
+        });
     }
 
     fn crash(&mut self) {
@@ -54,17 +64,38 @@ impl Disk for Files {
         let (soon, other) = (rng.below(4), ErrorKind::Other);
         match fault {
             DiskFault::Error | DiskFault::Full => {
-                let kind = if fault == DiskFault::Full { ErrorKind::StorageFull } else { other };
+                let kind = if fault == DiskFault::Full {
+                    ErrorKind::StorageFull
+                } else {
+                    other
+                };
                 let fail_at = Some((self.operation_after(soon), kind));
-                self.disk.set_faults(Faults { fail_at, ..Faults::default() });
+                self.disk.set_faults(Faults {
+                    fail_at,
+                    ..Faults::default()
+                });
             }
-            DiskFault::FailedRead => self.plan.fail(Operation::Read, 1 + soon, Failure::Error(other)),
-            DiskFault::ShortWrite => self.plan.fail(Operation::Write, 1 + soon, Failure::ShortWrite(other)),
+            DiskFault::FailedRead => {
+                self.plan
+                    .fail(Operation::Read, 1 + soon, Failure::Error(other))
+            }
+            DiskFault::ShortWrite => {
+                self.plan
+                    .fail(Operation::Write, 1 + soon, Failure::ShortWrite(other))
+            }
             DiskFault::StaysFull => {
-                self.plan.set_room_for_a_while(rng.below(32 << 10), rng.between(1, 40));
+                self.plan
+                    .set_room_for_a_while(rng.below(32 << 10), rng.between(1, 40));
             }
-            DiskFault::Wiped => *self = Self { config: self.config, ..Self::new(rng.next()) },
-            DiskFault::FlippedBit | DiskFault::ZeroedSector | DiskFault::RolledBack => return false,
+            DiskFault::Wiped => {
+                *self = Self {
+                    config: self.config,
+                    ..Self::new(rng.next())
+                }
+            }
+            DiskFault::FlippedBit | DiskFault::ZeroedSector | DiskFault::RolledBack => {
+                return false;
+            }
         }
         true
     }

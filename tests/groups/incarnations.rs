@@ -29,8 +29,12 @@ const EVENTS: [&str; 14] = [
 ];
 
 /// The additional coverage marks on engines that can add members.
-const WITH_CHANGES: [&str; 4] =
-    ["members added", "old logs added", "new members with a state", "given states refused"];
+const WITH_CHANGES: [&str; 4] = [
+    "members added",
+    "old logs added",
+    "new members with a state",
+    "given states refused",
+];
 
 fn run_seed<E: Engine>(seed: u64) -> Result<Report, Failed> {
     let mut plan = Plan::new(seed);
@@ -47,7 +51,11 @@ fn sample<E: Engine>(sample: Range<u64>) -> BTreeSet<&'static str> {
             Err(Failed { property, .. }) => failed.push((seed, property)),
         }
     }
-    assert!(failed.is_empty(), "on {} these seeds fail: {failed:?}; QUORATE_SEEDS=7..8 runs seed 7", E::NAME);
+    assert!(
+        failed.is_empty(),
+        "on {} these seeds fail: {failed:?}; QUORATE_SEEDS=7..8 runs seed 7",
+        E::NAME
+    );
     events
 }
 
@@ -57,9 +65,16 @@ fn properties_in_small_sample_hold<E: Engine>() {
 
 fn properties_in_sample_with_every_fault_hold<E: Engine>() {
     let events = sample::<E>(3..100);
-    let expected = EVENTS.iter().chain(WITH_CHANGES.iter().filter(|_| E::CAPABILITIES.membership_change));
+    let expected = EVENTS.iter().chain(
+        WITH_CHANGES
+            .iter()
+            .filter(|_| E::CAPABILITIES.membership_change),
+    );
     let absent: Vec<_> = expected.filter(|event| !events.contains(*event)).collect();
-    assert!(absent.is_empty() || requested_seeds().is_some(), "these events never occurred: {absent:?}");
+    assert!(
+        absent.is_empty() || requested_seeds().is_some(),
+        "these events never occurred: {absent:?}"
+    );
 }
 
 fn same_seed_gives_same_result<E: Engine>() {

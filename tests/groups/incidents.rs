@@ -45,13 +45,18 @@ fn quiescent_cluster<E: Engine>(seed: u64, groups: u32) -> Cluster<E> {
 }
 
 fn quiescent_replicas<E: Engine>(cluster: &Cluster<E>) -> usize {
-    let replicas = cluster.groups().into_iter().flat_map(|group| cluster.replicas(group).into_values());
+    let replicas = cluster
+        .groups()
+        .into_iter()
+        .flat_map(|group| cluster.replicas(group).into_values());
     replicas.filter(|replica| replica.resting.is_some()).count()
 }
 
 #[track_caller]
 pub(crate) fn await_quiescence<E: Engine>(cluster: &mut Cluster<E>, replicas: usize) {
-    let is_quiescent = cluster.run_until(5 * TIMEOUT, |cluster| quiescent_replicas(cluster) == replicas);
+    let is_quiescent = cluster.run_until(5 * TIMEOUT, |cluster| {
+        quiescent_replicas(cluster) == replicas
+    });
     assert!(
         is_quiescent,
         "{} of {replicas} replicas are quiescent\n{}",
@@ -62,13 +67,28 @@ pub(crate) fn await_quiescence<E: Engine>(cluster: &mut Cluster<E>, replicas: us
 
 /// Returns the highest generation of each group.
 fn generations<E: Engine>(cluster: &Cluster<E>) -> BTreeMap<GroupId, Generation> {
-    let newest = |group| cluster.replicas(group).values().map(|replica| replica.generation).max().unwrap();
-    cluster.groups().into_iter().map(|group| (group, newest(group))).collect()
+    let newest = |group| {
+        cluster
+            .replicas(group)
+            .values()
+            .map(|replica| replica.generation)
+            .max()
+            .unwrap()
+    };
+    cluster
+        .groups()
+        .into_iter()
+        .map(|group| (group, newest(group)))
+        .collect()
 }
 
 fn roles<E: Engine>(cluster: &Cluster<E>, group: u32) -> (NodeId, [NodeId; 2]) {
     let leader = cluster.leader(group).unwrap();
-    let followers: Vec<_> = cluster.members(group).into_iter().filter(|node| *node != leader).collect();
+    let followers: Vec<_> = cluster
+        .members(group)
+        .into_iter()
+        .filter(|node| *node != leader)
+        .collect();
     (leader, followers.try_into().unwrap())
 }
 
@@ -93,15 +113,29 @@ fn quiescent_leader_gradually_partitioned_is_replaced_by_newest_log<E: Engine>()
         cluster.simulation.sever(leader, behind);
         write(&mut cluster, leader, 1);
         let is_quiescent = |cluster: &Cluster<E>| cluster.replicas(1)[&newest].resting.is_some();
-        assert!(cluster.run_until(5 * TIMEOUT, is_quiescent), "{}", cluster.simulation.journal());
+        assert!(
+            cluster.run_until(5 * TIMEOUT, is_quiescent),
+            "{}",
+            cluster.simulation.journal()
+        );
         let committed = cluster.replicas(1)[&newest].commit;
         cluster.simulation.sever(leader, newest);
         // In Multi-Paxos either follower may be elected, because a new leader fetches the entries that it lacks.
-        let successors = if E::CAPABILITIES.holes { vec![newest, behind] } else { vec![newest] };
-        let leads = |cluster: &Cluster<E>| {
-            successors.iter().any(|node| cluster.replicas(1)[node].role == Role::Leader)
+        let successors = if E::CAPABILITIES.holes {
+            vec![newest, behind]
+        } else {
+            vec![newest]
         };
-        assert!(cluster.run_until(2 * TIMEOUT, leads), "{}", cluster.simulation.journal());
+        let leads = |cluster: &Cluster<E>| {
+            successors
+                .iter()
+                .any(|node| cluster.replicas(1)[node].role == Role::Leader)
+        };
+        assert!(
+            cluster.run_until(2 * TIMEOUT, leads),
+            "{}",
+            cluster.simulation.journal()
+        );
         write(&mut cluster, behind, 1);
         assert!(cluster.replicas(1)[&behind].commit > committed);
         cluster.finish();
@@ -118,10 +152,19 @@ fn group_with_host_lacking_host_heartbeats_stays_active<E: Engine>() {
         cluster.run_for(2 * TIMEOUT);
         let before = generations(&cluster);
         let is_disturbed = |cluster: &Cluster<E>| {
-            let is_led = |group| cluster.replicas(group).values().all(|replica| replica.leader.is_some());
+            let is_led = |group| {
+                cluster
+                    .replicas(group)
+                    .values()
+                    .all(|replica| replica.leader.is_some())
+            };
             !cluster.groups().into_iter().all(is_led) || quiescent_replicas(cluster) > 0
         };
-        assert!(!cluster.run_until(4 * TIMEOUT, is_disturbed), "{}", cluster.simulation.journal());
+        assert!(
+            !cluster.run_until(4 * TIMEOUT, is_disturbed),
+            "{}",
+            cluster.simulation.journal()
+        );
         assert_eq!(generations(&cluster), before);
     }
     cluster.restart_as(3, true);
@@ -136,7 +179,9 @@ fn lost_quiesce_or_wake_message_causes_no_election<E: Engine>() {
     let (before, (leader, [follower, _])) = (generations(&cluster), roles(&cluster, 1));
     let lose_for_a_moment = |cluster: &mut Cluster<E>| {
         cluster.run_for(HEARTBEAT);
-        cluster.simulation.set_network_faults(NetworkFaults::RELIABLE);
+        cluster
+            .simulation
+            .set_network_faults(NetworkFaults::RELIABLE);
         cluster.simulation.heal();
     };
     // Measures the time from a write until the group is quiescent.
@@ -147,9 +192,10 @@ fn lost_quiesce_or_wake_message_causes_no_election<E: Engine>() {
     for is_silent in [false, true] {
         let begin_to_lose = |cluster: &mut Cluster<E>| {
             if is_silent {
-                cluster
-                    .simulation
-                    .set_network_faults(NetworkFaults { lost_one_in: 1, ..NetworkFaults::RELIABLE });
+                cluster.simulation.set_network_faults(NetworkFaults {
+                    lost_one_in: 1,
+                    ..NetworkFaults::RELIABLE
+                });
             } else {
                 cluster.simulation.cut(leader, follower);
             }
@@ -157,20 +203,33 @@ fn lost_quiesce_or_wake_message_causes_no_election<E: Engine>() {
         write(&mut cluster, leader, 1);
         cluster.run_for(active_for.saturating_sub(2 * HEARTBEAT));
         begin_to_lose(&mut cluster);
-        assert!(cluster.run_until(4 * HEARTBEAT, |cluster| cluster.replicas(1)[&leader].resting.is_some()));
+        assert!(cluster.run_until(4 * HEARTBEAT, |cluster| {
+            cluster.replicas(1)[&leader].resting.is_some()
+        }));
         lose_for_a_moment(&mut cluster);
-        assert!(cluster.replicas(1)[&follower].resting.is_none(), "the quiesce message was not lost");
+        assert!(
+            cluster.replicas(1)[&follower].resting.is_none(),
+            "the quiesce message was not lost"
+        );
         await_quiescence(&mut cluster, 6);
 
         begin_to_lose(&mut cluster);
         let wake_write = cluster.write(leader, 1);
         cluster.run_for(LATENCY_MAX);
-        assert!(cluster.replicas(1)[&follower].resting.is_some(), "the wake message was not lost");
+        assert!(
+            cluster.replicas(1)[&follower].resting.is_some(),
+            "the wake message was not lost"
+        );
         lose_for_a_moment(&mut cluster);
         cluster.wait(wake_write).unwrap().unwrap();
         await_quiescence(&mut cluster, 6);
         cluster.run_for(2 * TIMEOUT);
-        assert_eq!(generations(&cluster), before, "{}", cluster.simulation.journal());
+        assert_eq!(
+            generations(&cluster),
+            before,
+            "{}",
+            cluster.simulation.journal()
+        );
     }
     cluster.finish();
 }
@@ -189,9 +248,10 @@ fn groups_with_dead_host_quiesce<E: Engine>() {
     // Node 3 has missed a write in each group, and must catch up without any client request.
     cluster.simulation.start(3);
     await_quiescence(&mut cluster, 36);
-    assert!((1..=12).all(
-        |group| cluster.replicas(group)[&NodeId(3)].commit == cluster.replicas(group)[&NodeId(1)].commit
-    ));
+    assert!(
+        (1..=12).all(|group| cluster.replicas(group)[&NodeId(3)].commit
+            == cluster.replicas(group)[&NodeId(1)].commit)
+    );
     cluster.finish();
 }
 
@@ -207,28 +267,45 @@ fn group_with_stopped_replica_quiesces<E: Engine>() {
     // The replica must catch up without a client request, before it would start an election.
     cluster.hold(absent, 1, Duration::ZERO);
     let commit = cluster.replicas(1)[&leader].commit;
-    let has_caught_up =
-        |cluster: &Cluster<E>| cluster.replicas(1).get(&absent).is_some_and(|it| it.commit == commit);
-    assert!(cluster.run_until(5 * HEARTBEAT, has_caught_up), "{}", cluster.simulation.journal());
+    let has_caught_up = |cluster: &Cluster<E>| {
+        cluster
+            .replicas(1)
+            .get(&absent)
+            .is_some_and(|it| it.commit == commit)
+    };
+    assert!(
+        cluster.run_until(5 * HEARTBEAT, has_caught_up),
+        "{}",
+        cluster.simulation.journal()
+    );
     cluster.finish();
 }
 
 fn busy_groups_during_mass_wake_keep_leader_and_latency<E: Engine>() {
     let mut cluster = quiescent_cluster::<E>(5, 60);
-    let busy: Vec<u32> = (1..=60).filter(|group| cluster.leader(*group) != Some(NodeId(3))).take(2).collect();
+    let busy: Vec<u32> = (1..=60)
+        .filter(|group| cluster.leader(*group) != Some(NodeId(3)))
+        .take(2)
+        .collect();
     let before = generations(&cluster);
     let write_to_busy_groups = |cluster: &mut Cluster<E>, duration| {
         let end = cluster.simulation.now() + duration;
         while cluster.simulation.now() < end {
             for group in &busy {
                 let took = write(cluster, cluster.leader(*group).unwrap(), *group);
-                assert!(took < LATENCY_MAX, "{took:?}\n{}", cluster.simulation.journal());
+                assert!(
+                    took < LATENCY_MAX,
+                    "{took:?}\n{}",
+                    cluster.simulation.journal()
+                );
                 cluster.run_for(HEARTBEAT);
             }
         }
     };
     // Wakes the groups first by a read on each group, then by the crash of a host that leads a third of them.
-    let reads: Vec<_> = (1..=60).map(|group| cluster.read(2, group, ReadLevel::Linearizable)).collect();
+    let reads: Vec<_> = (1..=60)
+        .map(|group| cluster.read(2, group, ReadLevel::Linearizable))
+        .collect();
     write_to_busy_groups(&mut cluster, TIMEOUT / 2);
     assert!(reads.iter().all(|read| read.take() == Some(Ok(()))));
     assert_eq!(generations(&cluster), before);
@@ -236,7 +313,9 @@ fn busy_groups_during_mass_wake_keep_leader_and_latency<E: Engine>() {
     write_to_busy_groups(&mut cluster, 2 * TIMEOUT);
     let after = generations(&cluster);
     assert!(
-        before.iter().all(|(group, at)| (after[group] == *at) == (at.node != NodeId(3))),
+        before
+            .iter()
+            .all(|(group, at)| (after[group] == *at) == (at.node != NodeId(3))),
         "{before:?}\n{after:?}"
     );
 }
@@ -248,10 +327,18 @@ fn check_restarts<E: Engine>(groups: u32) {
     let mut cluster = start_with_large_segments::<E>(plan);
     await_quiescence(&mut cluster, replicas);
     let (frames, bytes) = traffic(&mut cluster);
-    assert!(frames <= 66 && bytes <= 66 * 40, "idle hosts send {frames} frames and {bytes} bytes a second");
+    assert!(
+        frames <= 66 && bytes <= 66 * 40,
+        "idle hosts send {frames} frames and {bytes} bytes a second"
+    );
     for node in (1..=3).map(NodeId) {
-        let led = (1..=groups).filter(|group| cluster.leader(*group) == Some(node)).count();
-        assert!(led >= groups as usize / 4, "node {node} leads {led} of {groups} groups");
+        let led = (1..=groups)
+            .filter(|group| cluster.leader(*group) == Some(node))
+            .count();
+        assert!(
+            led >= groups as usize / 4,
+            "node {node} leads {led} of {groups} groups"
+        );
     }
     let heartbeat_bytes = heartbeat_bytes::<E>();
     restart(&mut cluster, &[3], heartbeat_bytes);
@@ -270,35 +357,56 @@ fn heartbeat_bytes<E: Engine>() -> usize {
 /// Restarts `hosts`, and checks the cost. Only the groups that these hosts lead may wake, with about 1 election each. Their traffic must stay
 /// below that of their heartbeats in 2 election timeouts. Each other group may cost one record in the full resync.
 fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: usize) {
-    let (before, sent, began) =
-        (generations(cluster), cluster.simulation.traffic(), cluster.simulation.now());
-    let (leaderless, unaffected): (Vec<_>, Vec<_>) =
-        before.iter().partition(|(_, at)| hosts.contains(&at.node.0));
-    hosts.iter().for_each(|node| cluster.simulation.crash(*node));
-    hosts.iter().for_each(|node| cluster.simulation.start(*node));
+    let (before, sent, began) = (
+        generations(cluster),
+        cluster.simulation.traffic(),
+        cluster.simulation.now(),
+    );
+    let (leaderless, unaffected): (Vec<_>, Vec<_>) = before
+        .iter()
+        .partition(|(_, at)| hosts.contains(&at.node.0));
+    hosts
+        .iter()
+        .for_each(|node| cluster.simulation.crash(*node));
+    hosts
+        .iter()
+        .for_each(|node| cluster.simulation.start(*node));
     let mut led_after = None;
     let is_quiescent = cluster.run_until(10 * TIMEOUT, |cluster| {
-        let woken =
-            unaffected.iter().filter(|(group, at)| cluster.replicas(**group)[&at.node].resting != Some(**at));
+        let woken = unaffected
+            .iter()
+            .filter(|(group, at)| cluster.replicas(**group)[&at.node].resting != Some(**at));
         assert_eq!(
             woken.count(),
             0,
             "leaders on hosts that did not restart have woken\n{}",
             cluster.simulation.journal()
         );
-        if leaderless.iter().all(|(group, _)| cluster.leader(**group).is_some()) {
+        if leaderless
+            .iter()
+            .all(|(group, _)| cluster.leader(**group).is_some())
+        {
             led_after.get_or_insert(cluster.simulation.now().saturating_sub(began));
         }
         quiescent_replicas(cluster) == 3 * before.len()
     });
     assert!(is_quiescent, "{}", cluster.simulation.journal());
-    let (after, bytes) = (generations(cluster), cluster.simulation.traffic().bytes - sent.bytes);
-    let elections = before.iter().map(|(group, at)| after[group].round - at.round).sum::<u64>() as usize;
+    let (after, bytes) = (
+        generations(cluster),
+        cluster.simulation.traffic().bytes - sent.bytes,
+    );
+    let elections = before
+        .iter()
+        .map(|(group, at)| after[group].round - at.round)
+        .sum::<u64>() as usize;
     let (groups, leaderless) = (before.len(), leaderless.len());
     println!(
         "{groups} groups, {hosts:?} restart: led after {led_after:?}, {elections} elections, {bytes} bytes; heartbeats: {heartbeat_bytes}"
     );
-    assert!(elections <= leaderless + leaderless / 4, "{elections} elections for {leaderless} groups");
+    assert!(
+        elections <= leaderless + leaderless / 4,
+        "{elections} elections for {leaderless} groups"
+    );
     assert!(
         bytes as usize <= 200 * groups + 4 * heartbeat_bytes * leaderless,
         "{bytes} bytes for {leaderless} of {groups} groups"
@@ -315,15 +423,31 @@ fn replica_with_lost_log_is_refused_until_replaced<E: Engine>() {
     (1..=3).for_each(|group| _ = write(&mut cluster, victim, group));
     cluster.run_for(HEARTBEAT);
     await_quiescence(&mut cluster, 9);
-    let known = cluster.status(leader, 2).unwrap().membership.store(victim).unwrap();
+    let known = cluster
+        .status(leader, 2)
+        .unwrap()
+        .membership
+        .store(victim)
+        .unwrap();
     cluster.lose(victim, 2);
     let is_refused = |cluster: &Cluster<E>| {
-        let refusals = cluster.status(victim, 2).map(|status| status.refused_stores).unwrap_or_default();
-        refusals.iter().any(|it| it.node == victim && it.known == known && it.found != known)
+        let refusals = cluster
+            .status(victim, 2)
+            .map(|status| status.refused_stores)
+            .unwrap_or_default();
+        refusals
+            .iter()
+            .any(|it| it.node == victim && it.known == known && it.found != known)
     };
     assert!(cluster.run_until(TIMEOUT, is_refused));
     let refused = cluster.write(victim, 2);
-    assert!(!cluster.wait(refused).unwrap().unwrap_err().may_have_happened());
+    assert!(
+        !cluster
+            .wait(refused)
+            .unwrap()
+            .unwrap_err()
+            .may_have_happened()
+    );
     for (node, group) in [(victim, 1), (leader, 2), (victim, 3)] {
         assert!(write(&mut cluster, node, group) < LATENCY_MAX);
     }
@@ -334,7 +458,13 @@ fn replica_with_lost_log_is_refused_until_replaced<E: Engine>() {
         cluster.simulation.journal()
     );
     // The replaced member's vote must count again.
-    cluster.simulation.crash(roles(&cluster, 2).1.into_iter().find(|node| *node != victim).unwrap());
+    cluster.simulation.crash(
+        roles(&cluster, 2)
+            .1
+            .into_iter()
+            .find(|node| *node != victim)
+            .unwrap(),
+    );
     write(&mut cluster, victim, 2);
     assert_eq!(cluster.simulation.process(victim).unwrap().incarnation(), 1);
     cluster.finish();
@@ -364,15 +494,34 @@ fn stalled_group_delays_no_other_group<E: Engine>() {
     (1..=3).for_each(|node| cluster.stall(node, 1, 3 * TIMEOUT));
     let stuck: Vec<_> = (1..=3).map(|node| cluster.write(node, 1)).collect();
     let (leader, [sender, _]) = roles(&cluster, 2);
-    let _unread = cluster.simulation.app(leader).unwrap().host().channel(UNREAD_CHANNEL).unwrap();
-    let flood = cluster.simulation.spawn(sender, move |service, process| async move {
-        let (mut channel, body) =
-            (service.host().channel(UNREAD_CHANNEL).unwrap(), Bytes::from(vec![0; 1 << 20]));
-        for _ in 0..200 {
-            channel.send(leader, Lane::Data, Frame { head: Bytes::new(), body: body.clone() }).unwrap();
-            process.sleep(Duration::from_millis(10)).await;
-        }
-    });
+    let _unread = cluster
+        .simulation
+        .app(leader)
+        .unwrap()
+        .host()
+        .channel(UNREAD_CHANNEL)
+        .unwrap();
+    let flood = cluster
+        .simulation
+        .spawn(sender, move |service, process| async move {
+            let (mut channel, body) = (
+                service.host().channel(UNREAD_CHANNEL).unwrap(),
+                Bytes::from(vec![0; 1 << 20]),
+            );
+            for _ in 0..200 {
+                channel
+                    .send(
+                        leader,
+                        Lane::Data,
+                        Frame {
+                            head: Bytes::new(),
+                            body: body.clone(),
+                        },
+                    )
+                    .unwrap();
+                process.sleep(Duration::from_millis(10)).await;
+            }
+        });
     while !flood.is_over() {
         assert!(write(&mut cluster, sender, 2) < LATENCY_MAX);
     }

@@ -8,7 +8,9 @@ use testkit::groups::{Cluster, Plan};
 use testkit::hosts::{Fault, Task};
 
 use crate::files::Files;
-use crate::incidents::{HEARTBEAT, LATENCY_MAX, TIMEOUT, await_quiescence, start, start_with_large_segments};
+use crate::incidents::{
+    HEARTBEAT, LATENCY_MAX, TIMEOUT, await_quiescence, start, start_with_large_segments,
+};
 
 const GROUPS: u32 = 18;
 /// Interval between writes to a group.
@@ -21,7 +23,11 @@ fn load<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32], duration: Duration)
     let (end, mut writes) = (cluster.simulation.now() + duration, Vec::new());
     while cluster.simulation.now() < end {
         for group in groups {
-            writes.extend(cluster.leader(*group).map(|leader| cluster.write(leader, *group)));
+            writes.extend(
+                cluster
+                    .leader(*group)
+                    .map(|leader| cluster.write(leader, *group)),
+            );
         }
         cluster.run_for(GAP);
     }
@@ -31,7 +37,11 @@ fn load<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32], duration: Duration)
 /// Returns the highest latency of `writes`. Panics unless all writes succeed.
 fn slowest<E: Engine>(cluster: &mut Cluster<E>, writes: &[Write]) -> Duration {
     cluster.run_until(TIMEOUT, |_| writes.iter().all(Task::is_over));
-    writes.iter().map(|write| write.take().unwrap().unwrap()).max().unwrap()
+    writes
+        .iter()
+        .map(|write| write.take().unwrap().unwrap())
+        .max()
+        .unwrap()
 }
 
 fn all() -> Vec<u32> {
@@ -50,7 +60,11 @@ fn laggards<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32]) -> Vec<(u32, No
             found.extend(behind.map(|(node, _)| (*group, *node)));
         }
     }
-    assert!(slowest(cluster, &writes) < LATENCY_MAX, "{}", cluster.simulation.journal());
+    assert!(
+        slowest(cluster, &writes) < LATENCY_MAX,
+        "{}",
+        cluster.simulation.journal()
+    );
     found.sort();
     found.dedup();
     found
@@ -73,11 +87,17 @@ fn followers_under_load_do_not_lag<E: Engine>() {
 fn writes_one_follower_paused_stay_fast<E: Engine>() {
     let mut cluster = quiescent_cluster::<E>(3);
     load(&mut cluster, &all(), 3 * HEARTBEAT);
-    let groups: Vec<u32> =
-        all().into_iter().filter(|group| cluster.leader(*group) != Some(NodeId(3))).collect();
+    let groups: Vec<u32> = all()
+        .into_iter()
+        .filter(|group| cluster.leader(*group) != Some(NodeId(3)))
+        .collect();
     cluster.simulation.pause(3);
     let writes = load(&mut cluster, &groups, 4 * HEARTBEAT);
-    assert!(slowest(&mut cluster, &writes) < LATENCY_MAX, "{}", cluster.simulation.journal());
+    assert!(
+        slowest(&mut cluster, &writes) < LATENCY_MAX,
+        "{}",
+        cluster.simulation.journal()
+    );
 }
 
 fn last_commit_reaches_followers_before_next_heartbeat<E: Engine>() {
@@ -112,7 +132,10 @@ fn status_after_writes_lags_at_most_5_ms<E: Engine>() {
         let client = cluster.write_in_a_row(leader, 1, writes);
         assert!(cluster.simulation.run_until(TIMEOUT, |_| client.is_over()));
         cluster.run_for(Duration::from_millis(6));
-        assert_eq!(cluster.status(leader, 1).unwrap().applied.since(before), writes as u64);
+        assert_eq!(
+            cluster.status(leader, 1).unwrap().applied.since(before),
+            writes as u64
+        );
         cluster.run_for(HEARTBEAT);
     }
 }
@@ -124,11 +147,16 @@ fn follower_after_partition_catches_up_without_snapshot<E: Engine>() {
     let has_caught_up = |cluster: &Cluster<E>| {
         let mut applied = all().into_iter().map(|group| cluster.applied(group));
         // A replica that has applied no command is not in the map.
-        applied.all(|applied| applied.len() == 3 && applied.values().min() == applied.values().max())
+        applied
+            .all(|applied| applied.len() == 3 && applied.values().min() == applied.values().max())
     };
     assert!(!cluster.run_until(3 * HEARTBEAT, has_caught_up));
     cluster.simulation.heal();
-    assert!(cluster.run_until(TIMEOUT, has_caught_up), "{}", cluster.simulation.journal());
+    assert!(
+        cluster.run_until(TIMEOUT, has_caught_up),
+        "{}",
+        cluster.simulation.journal()
+    );
     assert_eq!(cluster.count("snapshots restored"), 0);
     cluster.finish();
 }
@@ -144,7 +172,11 @@ fn compaction_under_load_causes_no_snapshot_transfer<E: Engine>() {
 
 fn all_properties_hold_on_busy_hosts_under_each_fault<E: Engine>() {
     for (seed, fault) in (0..).zip(Fault::ALL) {
-        let start = if seed % 2 == 0 { start_with_large_segments::<E> } else { start };
+        let start = if seed % 2 == 0 {
+            start_with_large_segments::<E>
+        } else {
+            start
+        };
         let mut cluster = start(Plan::quiet(seed, 3, GROUPS));
         await_quiescence(&mut cluster, 3 * GROUPS as usize);
         load(&mut cluster, &all(), 4 * HEARTBEAT);
@@ -156,14 +188,21 @@ fn all_properties_hold_on_busy_hosts_under_each_fault<E: Engine>() {
 
 fn quiescent_groups_of_killed_host_elect_before_timeout<E: Engine>() {
     // The other tests of this file enable leases, with which only the timeout counts.
-    let mut cluster = Cluster::<E>::start(Plan::quiet(7, 3, GROUPS), Files::new, E::Options::default());
+    let mut cluster =
+        Cluster::<E>::start(Plan::quiet(7, 3, GROUPS), Files::new, E::Options::default());
     await_quiescence(&mut cluster, 3 * GROUPS as usize);
     let killed = cluster.leader(1).unwrap();
     cluster.simulation.kill(killed);
     let have_leaders = |cluster: &Cluster<E>| {
-        all().into_iter().all(|group| cluster.leader(group).is_some_and(|leader| leader != killed))
+        all()
+            .into_iter()
+            .all(|group| cluster.leader(group).is_some_and(|leader| leader != killed))
     };
-    assert!(cluster.run_until(5 * HEARTBEAT, have_leaders), "{}", cluster.simulation.journal());
+    assert!(
+        cluster.run_until(5 * HEARTBEAT, have_leaders),
+        "{}",
+        cluster.simulation.journal()
+    );
 }
 
 with_leaders! {

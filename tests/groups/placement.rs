@@ -42,7 +42,12 @@ impl<E: Engine> Cluster<E> {
         let (configs, mut setup) = (configs.to_vec(), Setup::new(seed, configs.len() as u64));
         setup.weather.delay = Duration::from_micros(50)..=Duration::from_micros(100);
         setup.disk_delay = Duration::from_micros(500)..=ms(1);
-        let boot = move |Boot { process, storage, transport }| -> Result<_, BootError> {
+        let boot = move |Boot {
+                             process,
+                             storage,
+                             transport,
+                         }|
+              -> Result<_, BootError> {
             let id = process.id();
             let config = configs[id.0 as usize - 1].clone();
             let builder = process.host_builder("placement", storage, transport);
@@ -53,10 +58,16 @@ impl<E: Engine> Cluster<E> {
         };
         let large_segments = |seed| {
             let files = Files::new(seed);
-            Files { config: files.config.segment_bytes(256 << 10), ..files }
+            Files {
+                config: files.config.segment_bytes(256 << 10),
+                ..files
+            }
         };
         let simulation = Simulation::new(setup, large_segments, move |parts| ready(boot(parts)));
-        Self { simulation, latencies: Arc::default() }
+        Self {
+            simulation,
+            latencies: Arc::default(),
+        }
     }
 
     /// Starts 3 members that place by latency, with the round trips 1-2, 1-3 and 2-3 in milliseconds. Node 1 leads.
@@ -64,7 +75,9 @@ impl<E: Engine> Cluster<E> {
         let mut cluster =
             Self::start(&[1, 2, 3].map(|id| config(id).leader_placement(LeaderPlacement::Latency)));
         for ((one, other), round_trip) in [(1, 2), (1, 3), (2, 3)].into_iter().zip(round_trips_ms) {
-            cluster.simulation.set_link_delay(one, other, ms(round_trip) / 2..=ms(round_trip) / 2);
+            cluster
+                .simulation
+                .set_link_delay(one, other, ms(round_trip) / 2..=ms(round_trip) / 2);
         }
         cluster.await_leader(&[1], 10 * SECOND);
         cluster
@@ -80,9 +93,17 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the leader with the highest term, and that term.
     fn leader(&self) -> Option<(u64, u64)> {
-        let nodes = self.simulation.nodes().into_iter().filter_map(|id| self.simulation.app(id));
-        let leaders = nodes.map(|(_, node)| node.status()).filter(|status| status.role == Role::Leader);
-        leaders.map(|status| (status.node.0, status.generation.round)).max_by_key(|(_, term)| *term)
+        let nodes = self
+            .simulation
+            .nodes()
+            .into_iter()
+            .filter_map(|id| self.simulation.app(id));
+        let leaders = nodes
+            .map(|(_, node)| node.status())
+            .filter(|status| status.role == Role::Leader);
+        leaders
+            .map(|status| (status.node.0, status.generation.round))
+            .max_by_key(|(_, term)| *term)
     }
 
     /// Runs until one of `wanted` leads, and returns it.
@@ -92,7 +113,10 @@ impl<E: Engine> Cluster<E> {
         loop {
             match self.leader() {
                 Some((leader, _)) if wanted.contains(&leader) => return leader,
-                leader => assert!(self.simulation.now() < end, "{leader:?} leads, and none of {wanted:?}"),
+                leader => assert!(
+                    self.simulation.now() < end,
+                    "{leader:?} leads, and none of {wanted:?}"
+                ),
             }
             self.simulation.run_for(ms(50));
         }
@@ -116,8 +140,9 @@ impl<E: Engine> Cluster<E> {
                     let (write, begun) = (node.propose(1), process.now());
                     let (clock, latencies) = (process.clone(), latencies.clone());
                     tokio::spawn(async move {
-                        let latency =
-                            write.await.map_or(Duration::MAX, |_| clock.now().saturating_sub(begun));
+                        let latency = write
+                            .await
+                            .map_or(Duration::MAX, |_| clock.now().saturating_sub(begun));
                         latencies.lock().unwrap().push(latency);
                     });
                     process.sleep(ms(100)).await;
@@ -135,7 +160,10 @@ impl<E: Engine> Cluster<E> {
     }
 
     fn is_quiescent(&self) -> bool {
-        self.simulation.nodes().into_iter().all(|id| self.simulation.app(id).unwrap().0.status().resting == 1)
+        self.simulation
+            .nodes()
+            .into_iter()
+            .all(|id| self.simulation.app(id).unwrap().0.status().resting == 1)
     }
 }
 
@@ -148,9 +176,14 @@ fn idle_group_moves_once_to_highest_priority_and_quiesces<E: Engine>() {
     cluster.await_leader(&[3], 5 * SECOND);
     cluster.assert_stable(5 * SECOND);
     for id in [2, 3] {
-        let PlacementStatus { reason, last_move, .. } = cluster.placement(id);
+        let PlacementStatus {
+            reason, last_move, ..
+        } = cluster.placement(id);
         assert_eq!(reason, Some(PlacementReason::Priority));
-        assert_eq!(last_move.map(|it| (it.from.0, it.to.0, it.reason)), Some((1, 3, MoveReason::Priority)));
+        assert_eq!(
+            last_move.map(|it| (it.from.0, it.to.0, it.reason)),
+            Some((1, 3, MoveReason::Priority))
+        );
     }
     assert_eq!(cluster.node(1).leader_placement(), None);
     assert!(cluster.is_quiescent());
@@ -161,20 +194,29 @@ fn idle_group_moves_once_to_highest_priority_and_quiesces<E: Engine>() {
         cluster.simulation.run_for(20 * SECOND);
         cluster.simulation.traffic().frames - before
     });
-    assert!(placed <= unplaced + 6, "{placed} frames instead of {unplaced}");
+    assert!(
+        placed <= unplaced + 6,
+        "{placed} frames instead of {unplaced}"
+    );
 }
 
 fn preferred_zone_ranks_above_priority_and_fails_over_within_zone<E: Engine>() {
     let members = [("a", 0), ("a", 200), ("b", 1), ("b", 2), ("c", 0)];
     let configs = members.map(|(zone, priority)| {
-        NodeConfig::default().zone(zone).preferred_zone(Some("b".to_owned())).leader_priority(priority)
+        NodeConfig::default()
+            .zone(zone)
+            .preferred_zone(Some("b".to_owned()))
+            .leader_priority(priority)
     });
     let mut cluster = Cluster::<E>::start(&configs);
     cluster.write_at(&[1], 60 * SECOND);
     cluster.await_leader(&[4], 5 * SECOND);
     cluster.assert_stable(2 * SECOND);
     assert_eq!(cluster.placement(5).reason, Some(PlacementReason::Zone));
-    assert_eq!(cluster.placement(5).last_move.unwrap().reason, MoveReason::Zone);
+    assert_eq!(
+        cluster.placement(5).last_move.unwrap().reason,
+        MoveReason::Zone
+    );
     cluster.simulation.crash(4);
     cluster.await_leader(&[3], 10 * SECOND);
     cluster.simulation.start(4);
@@ -183,8 +225,11 @@ fn preferred_zone_ranks_above_priority_and_fails_over_within_zone<E: Engine>() {
 
 fn members_that_prefer_different_zones_do_not_flap<E: Engine>() {
     let zones = [("a", "b"), ("b", "a"), ("c", "a")];
-    let configs = zones
-        .map(|(zone, preferred)| NodeConfig::default().zone(zone).preferred_zone(Some(preferred.to_owned())));
+    let configs = zones.map(|(zone, preferred)| {
+        NodeConfig::default()
+            .zone(zone)
+            .preferred_zone(Some(preferred.to_owned()))
+    });
     let mut cluster = Cluster::<E>::start(&configs);
     cluster.write_at(&[1], 30 * SECOND);
     cluster.await_leader(&[1], 5 * SECOND);
@@ -201,9 +246,22 @@ fn dead_or_lagging_preferred_member_is_not_chosen<E: Engine>() {
     cluster.simulation.run_for(ms(50));
     cluster.simulation.stall_disk(3, 10 * SECOND);
     cluster.assert_stable(9 * SECOND);
-    assert_eq!(cluster.placement(1).reason, Some(PlacementReason::Waiting { node: NodeId(3) }));
-    let slowest = cluster.latencies.lock().unwrap().iter().max().copied().unwrap();
-    assert!(slowest < ms(200), "a transfer has delayed a write by {slowest:?}");
+    assert_eq!(
+        cluster.placement(1).reason,
+        Some(PlacementReason::Waiting { node: NodeId(3) })
+    );
+    let slowest = cluster
+        .latencies
+        .lock()
+        .unwrap()
+        .iter()
+        .max()
+        .copied()
+        .unwrap();
+    assert!(
+        slowest < ms(200),
+        "a transfer has delayed a write by {slowest:?}"
+    );
     cluster.await_leader(&[3], 5 * SECOND);
 }
 
@@ -213,7 +271,9 @@ fn operator_transfer_suspends_placement_for_5_minutes<E: Engine>() {
         cluster.await_leader(&[1], 5 * SECOND);
         cluster
             .simulation
-            .call(3, async move |(_, node), _| node.transfer_leadership(to).await)
+            .call(3, async move |(_, node), _| {
+                node.transfer_leadership(to).await
+            })
             .unwrap()
             .unwrap();
         cluster.write_at(&[1], 10 * SECOND);
@@ -234,36 +294,66 @@ fn distant_leader_moves_to_writers_within_10_seconds<E: Engine>() {
     cluster.simulation.run_for(SECOND);
     // Multi-Paxos cannot tell the outcome of the writes that were on their way to the former leader.
     let during = std::mem::take(&mut *cluster.latencies.lock().unwrap());
-    let failed = during.iter().filter(|latency| **latency == Duration::MAX).count();
-    assert!(failed <= if E::CAPABILITIES.holes { 2 } else { 0 }, "{failed} writes have failed");
+    let failed = during
+        .iter()
+        .filter(|latency| **latency == Duration::MAX)
+        .count();
+    assert!(
+        failed <= if E::CAPABILITIES.holes { 2 } else { 0 },
+        "{failed} writes have failed"
+    );
     cluster.assert_stable(45 * SECOND);
     let after = cluster.median_latency();
-    assert!(before > ms(160) && after <= ms(5), "from {before:?} to {after:?}");
-    let PlacementStatus { reason, last_move, .. } = cluster.placement(leader);
-    assert!(matches!(reason, Some(PlacementReason::Latency { estimate }) if estimate < ms(3)), "{reason:?}");
-    assert!(matches!(last_move.unwrap().reason, MoveReason::Latency { before, .. } if before >= ms(160)));
+    assert!(
+        before > ms(160) && after <= ms(5),
+        "from {before:?} to {after:?}"
+    );
+    let PlacementStatus {
+        reason, last_move, ..
+    } = cluster.placement(leader);
+    assert!(
+        matches!(reason, Some(PlacementReason::Latency { estimate }) if estimate < ms(3)),
+        "{reason:?}"
+    );
+    assert!(
+        matches!(last_move.unwrap().reason, MoveReason::Latency { before, .. } if before >= ms(160))
+    );
 }
 
 fn latency_gain_moves_leader_only_above_thresholds<E: Engine>() {
     // The estimates fall from 7 + 40 to 40 ms, from 14 + 40 to 40 ms, and from 2.4 to 1.2 ms.
-    for (round_trips, moves) in [([40, 7, 40], false), ([40, 14, 40], true), ([1, 1, 1], false)] {
+    for (round_trips, moves) in [
+        ([40, 7, 40], false),
+        ([40, 14, 40], true),
+        ([1, 1, 1], false),
+    ] {
         let mut cluster = Cluster::<E>::at_distances(|_| NodeConfig::default(), round_trips);
         cluster.write_at(&[2], 30 * SECOND);
         cluster.assert_stable(2 * SECOND);
         let before = cluster.median_latency();
         cluster.simulation.run_for(18 * SECOND);
-        assert_eq!(cluster.leader().unwrap().0, if moves { 2 } else { 1 }, "{round_trips:?}");
+        assert_eq!(
+            cluster.leader().unwrap().0,
+            if moves { 2 } else { 1 },
+            "{round_trips:?}"
+        );
         let after = cluster.median_latency();
-        assert!(!moves || after <= before * 9 / 10, "from {before:?} to {after:?}");
+        assert!(
+            !moves || after <= before * 9 / 10,
+            "from {before:?} to {after:?}"
+        );
     }
 }
 
 fn equal_noisy_delays_cause_no_move<E: Engine>() {
     for seed in 0..3 {
         let config = NodeConfig::default().leader_placement(LeaderPlacement::Latency);
-        let mut cluster = Cluster::<E>::start_with(&vec![config; 3], seed, |_| E::Options::default());
+        let mut cluster =
+            Cluster::<E>::start_with(&vec![config; 3], seed, |_| E::Options::default());
         for (one, other) in [(1, 2), (1, 3), (2, 3)] {
-            cluster.simulation.set_link_delay(one, other, ms(10)..=ms(50));
+            cluster
+                .simulation
+                .set_link_delay(one, other, ms(10)..=ms(50));
         }
         cluster.await_leader(&[1, 2, 3], 10 * SECOND);
         cluster.write_at(&[1, 2, 3], 25 * SECOND);
@@ -283,8 +373,10 @@ fn latency_move_needs_sustained_writes_and_waits_for_hold_off<E: Engine>() {
 }
 
 fn priority_ranks_above_latency<E: Engine>() {
-    let mut cluster =
-        Cluster::<E>::at_distances(|id| NodeConfig::default().leader_priority((id == 1).into()), [80, 80, 1]);
+    let mut cluster = Cluster::<E>::at_distances(
+        |id| NodeConfig::default().leader_priority((id == 1).into()),
+        [80, 80, 1],
+    );
     cluster.write_at(&[2, 3], 20 * SECOND);
     cluster.assert_stable(20 * SECOND);
 }

@@ -68,11 +68,26 @@ fn shrink_failing_plan_keeps_only_the_cause() {
     let failed = failure(&plan).unwrap();
     assert_eq!(failed.law, Some(Property::Disks), "{}", failed.what);
     let shrunk = shrink(plan.clone(), failed, 100, failure);
-    assert_eq!((shrunk.failed.law, shrunk.plan.groups.len()), (Some(Property::Disks), 1));
-    assert!(shrunk.plan.duration < plan.duration / 2, "{:?}", shrunk.plan);
-    assert!(shrunk.plan.setup.skip.count_zeros() <= 2, "{:b}", shrunk.plan.setup.skip);
+    assert_eq!(
+        (shrunk.failed.law, shrunk.plan.groups.len()),
+        (Some(Property::Disks), 1)
+    );
+    assert!(
+        shrunk.plan.duration < plan.duration / 2,
+        "{:?}",
+        shrunk.plan
+    );
+    assert!(
+        shrunk.plan.setup.skip.count_zeros() <= 2,
+        "{:b}",
+        shrunk.plan.setup.skip
+    );
     assert!(shrunk.plan.faults.contains(&Fault::Kill));
-    assert_eq!(failure(&shrunk.plan), Some(shrunk.failed), "the shrunk plan must reproduce its failure");
+    assert_eq!(
+        failure(&shrunk.plan),
+        Some(shrunk.failed),
+        "the shrunk plan must reproduce its failure"
+    );
 }
 
 #[test]
@@ -83,7 +98,10 @@ fn shrink_other_property_is_not_accepted() {
     other.law = Some(Property::Leaders);
     let shrunk = shrink(plan.clone(), failed.clone(), 20, |_| Some(other.clone()));
     assert_eq!((shrunk.failed, shrunk.runs), (failed, 20));
-    assert_eq!((shrunk.plan.duration, shrunk.plan.groups), (plan.duration, plan.groups));
+    assert_eq!(
+        (shrunk.plan.duration, shrunk.plan.groups),
+        (plan.duration, plan.groups)
+    );
 }
 
 #[test]
@@ -100,8 +118,15 @@ fn recording_failing_run_ends_with_the_violation() {
     assert!(failed.group.is_some());
     assert_eq!(result, Err(failed));
     let last = recording.events().last().unwrap();
-    assert!(last.kind == Kind::Violation && last.text.contains(&Property::Disks.to_string()), "{last:?}");
-    assert!(recording.events().any(|event| event.kind == Kind::Stop && event.text.ends_with("is killed")));
+    assert!(
+        last.kind == Kind::Violation && last.text.contains(&Property::Disks.to_string()),
+        "{last:?}"
+    );
+    assert!(
+        recording
+            .events()
+            .any(|event| event.kind == Kind::Stop && event.text.ends_with("is killed"))
+    );
 }
 
 #[test]
@@ -109,9 +134,17 @@ fn recording_passing_run_is_complete_and_changes_nothing() {
     let mut plan = Plan::quiet(2, 3, 2);
     (plan.faults, plan.duration) = (vec![Fault::Partition], Duration::from_secs(10));
     let options = || options::of::<Raft>(&plan);
-    let (result, recording) =
-        run_recorded::<Raft, _>(&plan, Files::new, options(), Some(GroupId(2)), Recording::default());
-    assert_eq!(result.unwrap(), run::<Raft, _>(&plan, Files::new, options()).unwrap());
+    let (result, recording) = run_recorded::<Raft, _>(
+        &plan,
+        Files::new,
+        options(),
+        Some(GroupId(2)),
+        Recording::default(),
+    );
+    assert_eq!(
+        result.unwrap(),
+        run::<Raft, _>(&plan, Files::new, options()).unwrap()
+    );
     let of_kind = |kind| recording.events().filter(move |event| event.kind == kind);
     for kind in [
         Kind::Start,
@@ -133,12 +166,28 @@ fn recording_passing_run_is_complete_and_changes_nothing() {
 
 #[test]
 fn page_failing_run_opens_at_the_violation() {
-    let Some(mut browser) = tests::browser::Browser::start("page_failing_run_opens_at_the_violation") else {
+    let Some(mut browser) =
+        tests::browser::Browser::start("page_failing_run_opens_at_the_violation")
+    else {
         return;
     };
     let plan = plan_with_kills();
-    let (_, recording) =
-        run_recorded::<Raft, _>(&plan, buggy_disk, options::of::<Raft>(&plan), None, Recording::default());
-    let shown = browser.run(&recording.page(), r#"return document.getElementById("rule").textContent;"#);
-    assert!(shown.as_str().unwrap().contains(&Property::Disks.to_string()), "{shown}");
+    let (_, recording) = run_recorded::<Raft, _>(
+        &plan,
+        buggy_disk,
+        options::of::<Raft>(&plan),
+        None,
+        Recording::default(),
+    );
+    let shown = browser.run(
+        &recording.page(),
+        r#"return document.getElementById("rule").textContent;"#,
+    );
+    assert!(
+        shown
+            .as_str()
+            .unwrap()
+            .contains(&Property::Disks.to_string()),
+        "{shown}"
+    );
 }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Batch, Clock, ClusterName, EngineName, Entry, Frame, Generation, GroupId, GroupStorage, Identity,
-    Incarnation, Index, Lane, LogStorage, NodeId, Op, StoreId, Transport, TransportEvent, WriteSeq,
+    Batch, Clock, ClusterName, EngineName, Entry, Frame, Generation, GroupId, GroupStorage,
+    Identity, Incarnation, Index, Lane, LogStorage, NodeId, Op, StoreId, Transport, TransportEvent,
+    WriteSeq,
 };
 use storage_file::{GroupLog, SharedFileLog};
 use testkit::hosts::{
@@ -29,7 +30,13 @@ struct Probe {
 }
 
 impl Probe {
-    fn start(Boot { process, mut storage, mut transport }: Boot<SharedFileLog>) -> Result<Self, BootError> {
+    fn start(
+        Boot {
+            process,
+            mut storage,
+            mut transport,
+        }: Boot<SharedFileLog>,
+    ) -> Result<Self, BootError> {
         let identity = Identity {
             cluster: ClusterName::new("probes").unwrap(),
             node: process.id(),
@@ -42,15 +49,23 @@ impl Probe {
         let mut log = storage.log(GroupId(1))?;
         let found = log.attach(&identity)?.outline.last();
         let (transport, log) = (Arc::new(Mutex::new(transport)), Arc::new(Mutex::new(log)));
-        let probe = Self { transport, arrivals: Arc::default(), log, found };
-        tokio::spawn(poll_fn(move |cx| match storage.poll_work(cx, &mut Vec::new()) {
-            Ok(()) => std::task::Poll::Pending,
-            Err(_) => std::task::Poll::Ready(()),
+        let probe = Self {
+            transport,
+            arrivals: Arc::default(),
+            log,
+            found,
+        };
+        tokio::spawn(poll_fn(move |cx| {
+            match storage.poll_work(cx, &mut Vec::new()) {
+                Ok(()) => std::task::Poll::Pending,
+                Err(_) => std::task::Poll::Ready(()),
+            }
         }));
         let listener = probe.clone();
         tokio::spawn(async move {
             loop {
-                let arrival = poll_fn(|cx| listener.transport.lock().unwrap().poll_arrival(cx)).await;
+                let arrival =
+                    poll_fn(|cx| listener.transport.lock().unwrap().poll_arrival(cx)).await;
                 listener.arrivals.lock().unwrap().push(arrival);
             }
         });
@@ -59,16 +74,27 @@ impl Probe {
 
     fn send(&self, to: u64, numbers: impl Iterator<Item = u8>) {
         for number in numbers {
-            let frame = Frame { head: Bytes::from(vec![number]), body: Bytes::new() };
+            let frame = Frame {
+                head: Bytes::from(vec![number]),
+                body: Bytes::new(),
+            };
             // Some tests send to a peer that is known to be unreachable.
-            let _ = self.transport.lock().unwrap().send(NodeId(to), Lane::Data, frame);
+            let _ = self
+                .transport
+                .lock()
+                .unwrap()
+                .send(NodeId(to), Lane::Data, frame);
         }
     }
 
     fn received(&self) -> Vec<u8> {
         let arrivals = std::mem::take(&mut *self.arrivals.lock().unwrap());
         let number = |arrival| {
-            if let TransportEvent::Frame { frame, .. } = arrival { Some(frame.head[0]) } else { None }
+            if let TransportEvent::Frame { frame, .. } = arrival {
+                Some(frame.head[0])
+            } else {
+                None
+            }
         };
         arrivals.into_iter().filter_map(number).collect()
     }
@@ -76,8 +102,14 @@ impl Probe {
     async fn write(self, index: u64) -> bool {
         let entry = Entry::noop(Generation::new(1, NodeId(1)), Index(index));
         let batch: Batch = [Op::Put(entry)].into_iter().collect();
-        self.log.lock().unwrap().submit(WriteSeq(index), batch).unwrap();
-        poll_fn(|cx| self.log.lock().unwrap().poll_durable(cx)).await.is_ok()
+        self.log
+            .lock()
+            .unwrap()
+            .submit(WriteSeq(index), batch)
+            .unwrap();
+        poll_fn(|cx| self.log.lock().unwrap().poll_durable(cx))
+            .await
+            .is_ok()
     }
 }
 
@@ -97,11 +129,21 @@ fn exchange(sim: &mut Simulation<Probe>, from: u64, to: u64) -> Vec<u8> {
 fn network_faults_lose_duplicate_and_reorder_frames() {
     let (mut sim, all) = (probes(Setup::new(1, 2)), (0..100).collect::<Vec<_>>());
     assert_eq!(exchange(&mut sim, 1, 2), all);
-    sim.set_network_faults(NetworkFaults { lost_one_in: 2, ..NetworkFaults::RELIABLE });
+    sim.set_network_faults(NetworkFaults {
+        lost_one_in: 2,
+        ..NetworkFaults::RELIABLE
+    });
     assert!((20..80).contains(&exchange(&mut sim, 1, 2).len()));
-    sim.set_network_faults(NetworkFaults { doubled_one_in: 1, ..NetworkFaults::RELIABLE });
+    sim.set_network_faults(NetworkFaults {
+        doubled_one_in: 1,
+        ..NetworkFaults::RELIABLE
+    });
     assert_eq!(exchange(&mut sim, 1, 2).len(), 200);
-    sim.set_network_faults(NetworkFaults { late_one_in: 2, lateness_max: SECOND, ..NetworkFaults::RELIABLE });
+    sim.set_network_faults(NetworkFaults {
+        late_one_in: 2,
+        lateness_max: SECOND,
+        ..NetworkFaults::RELIABLE
+    });
     let received = exchange(&mut sim, 1, 2);
     assert!(received.len() == 100 && !received.is_sorted());
     sim.stop_faults();
@@ -115,9 +157,17 @@ fn cut_is_one_way_and_reported_to_sender() {
     sim.cut(1, 2);
     assert!(exchange(&mut sim, 1, 2).is_empty());
     sim.run_for(10 * SECOND);
-    let (connected, unreachable) =
-        (TransportEvent::Connected(NodeId(2)), TransportEvent::Unreachable(NodeId(2)));
-    assert!(sender.arrivals.lock().unwrap().ends_with(&[connected.clone(), unreachable]));
+    let (connected, unreachable) = (
+        TransportEvent::Connected(NodeId(2)),
+        TransportEvent::Unreachable(NodeId(2)),
+    );
+    assert!(
+        sender
+            .arrivals
+            .lock()
+            .unwrap()
+            .ends_with(&[connected.clone(), unreachable])
+    );
     assert_eq!(exchange(&mut sim, 2, 1).len(), 100);
     sim.heal();
     sim.run_for(SECOND);
@@ -149,13 +199,27 @@ fn clocks_drift_within_their_bounds() {
     let mut slept = Vec::new();
     for node in sim.nodes() {
         let began = sim.now();
-        sim.call(node, |_, process| async move { process.sleep(100 * SECOND).await }).unwrap();
+        sim.call(node, |_, process| async move {
+            process.sleep(100 * SECOND).await
+        })
+        .unwrap();
         slept.push(sim.now().saturating_sub(began).as_millis());
         let bound = sim.process(node).unwrap().clock().wall_bound().unwrap();
-        assert!((bound.earliest.0..=bound.latest.0).contains(&(WALL_START.0 + sim.now().as_millis() as u64)));
+        assert!(
+            (bound.earliest.0..=bound.latest.0)
+                .contains(&(WALL_START.0 + sim.now().as_millis() as u64))
+        );
     }
-    assert!(slept.iter().all(|millis| (99_000..=101_011).contains(millis)), "{slept:?}");
-    assert!(slept.iter().any(|millis| millis.abs_diff(100_000) > 100), "{slept:?}");
+    assert!(
+        slept
+            .iter()
+            .all(|millis| (99_000..=101_011).contains(millis)),
+        "{slept:?}"
+    );
+    assert!(
+        slept.iter().any(|millis| millis.abs_diff(100_000) > 100),
+        "{slept:?}"
+    );
     sim.inject_at(1, Fault::WallJump);
     assert_eq!(sim.process(1).unwrap().clock().wall_bound(), None);
 }
@@ -170,7 +234,10 @@ fn crash_loses_pending_write_and_keeps_durable_write() {
     sim.crash(1);
     assert!(second.is_over() && second.take().is_none() && sim.app(1).is_none());
     sim.start(1);
-    assert_eq!(sim.call(1, |probe, _| async move { probe.found }), Some(Index(1)));
+    assert_eq!(
+        sim.call(1, |probe, _| async move { probe.found }),
+        Some(Index(1))
+    );
     sim.crash_amid_writes(1, 1);
     sim.stop_faults();
     assert_eq!(sim.call(1, |probe, _| probe.write(2)), Some(true));
@@ -182,7 +249,9 @@ fn crash_loses_pending_write_and_keeps_durable_write() {
 #[test]
 #[should_panic(expected = "seed 6 at 1.")]
 fn panicking_task_fails_the_run() {
-    probes(Setup::new(6, 1)).call(1, |_, _| async { drop(tokio::spawn(async { panic!("unheard") })) });
+    probes(Setup::new(6, 1)).call(1, |_, _| async {
+        drop(tokio::spawn(async { panic!("unheard") }))
+    });
 }
 
 #[test]

@@ -13,7 +13,8 @@ use quorate::machine::Raw;
 use quorate::runtime::SessionAnswer;
 use quorate::storage::SessionOp;
 use quorate::{
-    ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine, snapshot_with_serde,
+    ApplyContext, Client, ClientListener, FileLog, Node, Queryable, StateMachine,
+    snapshot_with_serde,
 };
 use tests::ClusterSetup;
 use tests::selected::Selected;
@@ -94,15 +95,27 @@ struct Member<S: Queryable = Weight> {
 impl<S: Queryable + Default> Member<S> {
     /// Starts the node. The listener disconnects an idle or stalled client after `client_timeout`.
     async fn start<E: Engine>(members: u64, client_timeout: Duration) -> Self {
-        let setup =
-            ClusterSetup::new("weights", 1..=members).config(config().request_deadline(NEVER)).on_files();
-        let node = setup.builder(1, S::default()).engine::<E>().start().unwrap();
+        let setup = ClusterSetup::new("weights", 1..=members)
+            .config(config().request_deadline(NEVER))
+            .on_files();
+        let node = setup
+            .builder(1, S::default())
+            .engine::<E>()
+            .start()
+            .unwrap();
         let port = ClientListenerConfig::default()
             .bytes_max(LISTENER_BUDGET_BYTES)
             .answers_bytes_max(LISTENER_BUDGET_BYTES);
-        let port = port.idle_max(client_timeout).frame_max(client_timeout).open("127.0.0.1:0", node.clone());
+        let port = port
+            .idle_max(client_timeout)
+            .frame_max(client_timeout)
+            .open("127.0.0.1:0", node.clone());
         ANSWERED.store(0, Relaxed);
-        Self { port: port.await.unwrap(), node, _setup: setup }
+        Self {
+            port: port.await.unwrap(),
+            node,
+            _setup: setup,
+        }
     }
 }
 
@@ -122,9 +135,15 @@ fn frame(kind: u8, head: &[u8], bytes: usize) -> Vec<u8> {
     let contents = [&[0; 8], &[kind][..], head, &vec![7; bytes]].concat();
     let bit = |crc: u32, _| (crc >> 1) ^ (0x82f6_3b78 & (crc & 1).wrapping_neg());
     let table: Vec<u32> = (0..256).map(|byte| (0..8).fold(byte, bit)).collect();
-    let crc32c =
-        !contents.iter().fold(!0, |crc: u32, byte| (crc >> 8) ^ table[usize::from(crc as u8 ^ byte)]);
-    [&(contents.len() as u32).to_le_bytes()[..], &crc32c.to_le_bytes(), &contents].concat()
+    let crc32c = !contents.iter().fold(!0, |crc: u32, byte| {
+        (crc >> 8) ^ table[usize::from(crc as u8 ^ byte)]
+    });
+    [
+        &(contents.len() as u32).to_le_bytes()[..],
+        &crc32c.to_le_bytes(),
+        &contents,
+    ]
+    .concat()
 }
 
 /// Encodes a linearizable query.
@@ -134,15 +153,34 @@ fn query(bytes: usize) -> Vec<u8> {
 
 /// Opens a session, and encodes its first command. Each repetition of the command goes through the log.
 async fn command<S: StateMachine>(node: &Node<S>, bytes: usize) -> Vec<u8> {
-    let opened = node.propose_in_session(SessionOp::Open { idle_max_ms: u64::MAX }, Bytes::new()).await;
-    let Ok((_, SessionAnswer::Opened(session))) = opened else { panic!("{opened:?}") };
+    let opened = node
+        .propose_in_session(
+            SessionOp::Open {
+                idle_max_ms: u64::MAX,
+            },
+            Bytes::new(),
+        )
+        .await;
+    let Ok((_, SessionAnswer::Opened(session))) = opened else {
+        panic!("{opened:?}")
+    };
     let mut head = Vec::new();
-    SessionOp::Command { session, sequence: 1, acknowledged: 0 }.encode(&mut head);
+    SessionOp::Command {
+        session,
+        sequence: 1,
+        acknowledged: 0,
+    }
+    .encode(&mut head);
     frame(1, &head, bytes)
 }
 
 /// Sends `requests` repeatedly from many clients that read nothing, until `enough` completes. Returns the peak heap use in bytes.
-async fn flood(address: SocketAddr, requests: &[u8], sent: &AtomicUsize, enough: impl Future) -> usize {
+async fn flood(
+    address: SocketAddr,
+    requests: &[u8],
+    sent: &AtomicUsize,
+    enough: impl Future,
+) -> usize {
     let send = async || {
         // On a loaded machine a client may pause within a request, and the listener then disconnects the client.
         loop {
@@ -168,7 +206,13 @@ const KEPT_BYTES: usize = 256 * KIB;
 
 async fn assert_memory_is_released(before: usize) {
     let allocated = || allocated_bytes().saturating_sub(before);
-    let is_released = async || if allocated() < KEPT_BYTES { Ok(()) } else { Err(allocated()) };
+    let is_released = async || {
+        if allocated() < KEPT_BYTES {
+            Ok(())
+        } else {
+            Err(allocated())
+        }
+    };
     eventually("the allocated bytes are given back", is_released).await;
     println!("afterwards: {} KiB", allocated() >> 10);
 }
@@ -185,8 +229,18 @@ async fn requests_without_majority_stay_within_budget<E: Engine>() {
             sleep(Duration::from_millis(500)).await;
         }
     };
-    let peak = flood(member.port.local_addr(), &requests, &sent, nothing_more_is_taken).await;
-    assert_within("requests without a majority", peak.saturating_sub(before), LIMIT_BYTES);
+    let peak = flood(
+        member.port.local_addr(),
+        &requests,
+        &sent,
+        nothing_more_is_taken,
+    )
+    .await;
+    assert_within(
+        "requests without a majority",
+        peak.saturating_sub(before),
+        LIMIT_BYTES,
+    );
     member.node.shutdown().await;
 }
 
@@ -194,17 +248,34 @@ async fn unread_responses_stay_within_budget<E: Engine>() {
     let _serial = SERIAL.lock().await;
     let member = <Member>::start::<E>(1, NEVER).await;
     write(&member.node, 1).await;
-    let large = [command(&member.node, REQUEST_BYTES).await, query(REQUEST_BYTES)].concat();
+    let large = [
+        command(&member.node, REQUEST_BYTES).await,
+        query(REQUEST_BYTES),
+    ]
+    .concat();
     // Many small queries are in flight at once, and are executed together.
     let small = query(1).repeat(QUERIES / 4);
     let before = allocated_bytes();
     for (what, requests) in [("large requests", &large), ("small requests", &small)] {
         ANSWERED.store(0, Relaxed);
         let enough = eventually(what, async || ANSWERED.load(Relaxed) >= QUERIES);
-        let peak = flood(member.port.local_addr(), requests, &AtomicUsize::new(0), enough).await;
-        assert_within(&format!("{what}, and unread answers"), peak.saturating_sub(before), LIMIT_BYTES);
+        let peak = flood(
+            member.port.local_addr(),
+            requests,
+            &AtomicUsize::new(0),
+            enough,
+        )
+        .await;
+        assert_within(
+            &format!("{what}, and unread answers"),
+            peak.saturating_sub(before),
+            LIMIT_BYTES,
+        );
     }
-    assert_eq!(member.node.read(|weight| weight.0 > REQUEST_BYTES).await, Ok(true));
+    assert_eq!(
+        member.node.read(|weight| weight.0 > REQUEST_BYTES).await,
+        Ok(true)
+    );
     member.serves_a_new_client().await;
     member.node.shutdown().await;
 }
@@ -212,11 +283,25 @@ async fn unread_responses_stay_within_budget<E: Engine>() {
 async fn large_responses_of_one_entry_stay_within_budget<E: Engine>() {
     let _serial = SERIAL.lock().await;
     let member = Member::<Verbose>::start::<E>(1, NEVER).await;
-    let commands = join_all((0..QUERIES).map(|_| command(&member.node, 1))).await.concat();
+    let commands = join_all((0..QUERIES).map(|_| command(&member.node, 1)))
+        .await
+        .concat();
     let before = allocated_bytes();
-    let enough = eventually("the commands run", async || ANSWERED.load(Relaxed) >= QUERIES);
-    let peak = flood(member.port.local_addr(), &commands, &AtomicUsize::new(0), enough).await;
-    assert_within("large answers to commands", peak.saturating_sub(before), LIMIT_BYTES);
+    let enough = eventually("the commands run", async || {
+        ANSWERED.load(Relaxed) >= QUERIES
+    });
+    let peak = flood(
+        member.port.local_addr(),
+        &commands,
+        &AtomicUsize::new(0),
+        enough,
+    )
+    .await;
+    assert_within(
+        "large answers to commands",
+        peak.saturating_sub(before),
+        LIMIT_BYTES,
+    );
     member.node.shutdown().await;
 }
 

@@ -85,7 +85,10 @@ async fn peak_allocated(work: impl Future<Output = ()>) -> usize {
 
 fn assert_within(what: &str, allocated: usize, limit: usize) {
     println!("{what}: {} KiB, limit {} KiB", allocated >> 10, limit >> 10);
-    assert!(allocated < limit, "{what}: {allocated} bytes are allocated, the limit is {limit}");
+    assert!(
+        allocated < limit,
+        "{what}: {allocated} bytes are allocated, the limit is {limit}"
+    );
 }
 
 async fn write(node: &Node<Weight>, bytes: usize) {
@@ -97,13 +100,20 @@ static SERIAL: Mutex<()> = Mutex::const_new(());
 
 async fn cluster_under_load_stays_within_budgets<E: Engine>() {
     let _serial = SERIAL.lock().await;
-    let setup = ClusterSetup::<E>::new("weights", 1..=3).config(config()).on_files().on_tcp();
+    let setup = ClusterSetup::<E>::new("weights", 1..=3)
+        .config(config())
+        .on_files()
+        .on_tcp();
     let mut cluster = setup.start(Weight::default);
     let nodes = cluster.nodes();
     write(&nodes[0], 1).await;
     let before = allocated_bytes();
     let check = |what: &str, peak: usize| {
-        assert_within(what, peak.saturating_sub(before), 3 * (BUDGETS_BYTES + CONSTANT_BYTES));
+        assert_within(
+            what,
+            peak.saturating_sub(before),
+            3 * (BUDGETS_BYTES + CONSTANT_BYTES),
+        );
     };
     let small = async {
         for round in 0..60 {
@@ -121,7 +131,10 @@ async fn cluster_under_load_stays_within_budgets<E: Engine>() {
     };
     check("large values", peak_allocated(large(cluster.nodes())).await);
     cluster.stop(3).await;
-    check("large values, and a peer that is away", peak_allocated(large(cluster.nodes())).await);
+    check(
+        "large values, and a peer that is away",
+        peak_allocated(large(cluster.nodes())).await,
+    );
     cluster.stop_all().await;
 }
 
@@ -171,8 +184,14 @@ const BACKUP_BYTES: usize = 16 * MIB;
 
 /// Copies a backup to a file, and completes a write after each MiB.
 async fn move_between_writes(node: &Node<BlobStore>, mut from: DuplexStream, to: &mut File) {
-    while tokio::io::copy(&mut (&mut from).take(MIB as u64), to).await.unwrap() > 0 {
-        node.propose(Raw(Bytes::from_static(b"small"))).await.unwrap();
+    while tokio::io::copy(&mut (&mut from).take(MIB as u64), to)
+        .await
+        .unwrap()
+        > 0
+    {
+        node.propose(Raw(Bytes::from_static(b"small")))
+            .await
+            .unwrap();
     }
 }
 
@@ -180,7 +199,10 @@ async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     let _serial = SERIAL.lock().await;
     let setup = ClusterSetup::<E>::new("shelf", [1]).config(config());
     let log = |name: &str| FileLog::open(setup.directory(name)).unwrap();
-    let node = setup.builder_on(1, BlobStore::default(), log("old")).start().unwrap();
+    let node = setup
+        .builder_on(1, BlobStore::default(), log("old"))
+        .start()
+        .unwrap();
     while allocated_bytes() < STATE_BYTES {
         node.propose(Raw(vec![7; MIB - 64].into())).await.unwrap();
     }
@@ -193,24 +215,37 @@ async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
             drop(backup);
         };
         let both = async { tokio::join!(back_up, move_between_writes(&node, moved, &mut file)) };
-        timeout(Duration::from_secs(60), both).await.expect("the backup and the writes wait for each other");
+        timeout(Duration::from_secs(60), both)
+            .await
+            .expect("the backup and the writes wait for each other");
         file.sync_all().await.unwrap();
     });
     let allocated = peak.await.saturating_sub(before);
     println!("backup: {} KiB", allocated >> 10);
-    assert!(allocated < BACKUP_BYTES, "{allocated} bytes are held for a backup");
+    assert!(
+        allocated < BACKUP_BYTES,
+        "{allocated} bytes are held for a backup"
+    );
     node.shutdown().await;
     drop(node);
 
     let (before, new) = (allocated_bytes(), log("new"));
     let peak = peak_allocated(async {
-        let new_cluster = NewCluster { name: "shelf-2".to_owned(), members: vec![NodeId(1)] };
+        let new_cluster = NewCluster {
+            name: "shelf-2".to_owned(),
+            members: vec![NodeId(1)],
+        };
         let (file, to) = (File::open(&path).await.unwrap(), (NodeId(1), new));
-        let restored = restore_backup::<E, _>("shelf", file, &new_cluster, to, BlobStore::default());
+        let restored =
+            restore_backup::<E, _>("shelf", file, &new_cluster, to, BlobStore::default());
         assert!(restored.await.unwrap().0.len() > STATE_BYTES / MIB / 2);
     });
     let allocated = peak.await.saturating_sub(before);
-    println!("restore: {} KiB, of which the state has {}", allocated >> 10, STATE_BYTES >> 10);
+    println!(
+        "restore: {} KiB, of which the state has {}",
+        allocated >> 10,
+        STATE_BYTES >> 10
+    );
     assert!(
         allocated < STATE_BYTES + BACKUP_BYTES,
         "{allocated} bytes are held for a state of {STATE_BYTES}"

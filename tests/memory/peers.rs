@@ -40,12 +40,20 @@ impl SlowMember {
         peers.set(3, wire.address());
         // Disable the silence timeout, because closing a connection would free its queues.
         let tcp = TcpConfig::default().silence_max(NEVER).inbox_bytes_max(MIB);
-        let tcp = tcp.control_queue_bytes_max(MIB).data_queue_bytes_max(MIB).bulk_queue_bytes_max(MIB);
+        let tcp = tcp
+            .control_queue_bytes_max(MIB)
+            .data_queue_bytes_max(MIB)
+            .bulk_queue_bytes_max(MIB);
         let disk_hangs = Arc::new(AtomicBool::new(false));
         let shared = disk_hangs.clone();
         let setup = ClusterSetup::<E>::new("weights", 1..=3)
             .config(config())
-            .transports(move |id| network.listen(id).with_peers(id, &peers).with_config(tcp.clone()));
+            .transports(move |id| {
+                network
+                    .listen(id)
+                    .with_peers(id, &peers)
+                    .with_config(tcp.clone())
+            });
         let members = setup
             .start_with(move |setup, id| {
                 let (disk, hangs) = (FaultPlan::default(), shared.clone());
@@ -54,7 +62,8 @@ impl SlowMember {
                         std::thread::sleep(Duration::from_millis(10));
                     }
                 });
-                let directory = disk.over(Arc::new(RealFolder::open(&setup.directory(id)).unwrap()));
+                let directory =
+                    disk.over(Arc::new(RealFolder::open(&setup.directory(id)).unwrap()));
                 let log = FileLog::open_in_with_config(directory, short_segments()).unwrap();
                 setup.builder_on(id, Weight::default(), log)
             })
@@ -67,7 +76,11 @@ impl SlowMember {
         while E::CAPABILITIES.leadership_transfer && nodes[0].status().leader == Some(NodeId(3)) {
             let _ = nodes[0].transfer_leadership(Some(NodeId(1))).await;
         }
-        Self { members, wire, disk_hangs }
+        Self {
+            members,
+            wire,
+            disk_hangs,
+        }
     }
 
     /// Writes large values on nodes 1 and 2, and asserts that the heap grows by less than `limit_bytes`.
@@ -99,7 +112,9 @@ async fn cluster_with_stalled_peer_stays_within_budgets<E: Engine>() {
     let _serial = SERIAL.lock().await;
     let cluster = SlowMember::start::<E>().await;
     cluster.wire.set(Fault::Delay(NEVER));
-    cluster.write_within("a peer that reads nothing", LIMIT_BYTES).await;
+    cluster
+        .write_within("a peer that reads nothing", LIMIT_BYTES)
+        .await;
     cluster.stop().await;
 }
 
@@ -107,11 +122,18 @@ async fn cluster_with_hung_peer_disk_stays_within_budgets<E: Engine>() {
     let _serial = SERIAL.lock().await;
     let cluster = SlowMember::start::<E>().await;
     cluster.disk_hangs.store(true, Relaxed);
-    cluster.write_within("a peer whose disk hangs", LIMIT_BYTES + DISK_QUEUE_BYTES).await;
+    cluster
+        .write_within("a peer whose disk hangs", LIMIT_BYTES + DISK_QUEUE_BYTES)
+        .await;
     cluster.disk_hangs.store(false, Relaxed);
     let weight = async |id| {
         let read = async || cluster.members.node(id).read(|weight| weight.0).await;
-        Wait { timeout: Duration::from_secs(240), ..Wait::DEFAULT }.until("the node catches up", read).await
+        Wait {
+            timeout: Duration::from_secs(240),
+            ..Wait::DEFAULT
+        }
+        .until("the node catches up", read)
+        .await
     };
     let written = weight(1).await;
     assert!(weight(3).await >= written);

@@ -17,7 +17,9 @@ use testkit::workbench::{Bounds, Choice, Search, Workbench, search};
 
 /// Returns the maximum number of states in a search. The default is small enough for an ordinary test run.
 fn states_max() -> usize {
-    let configured = std::env::var("QUORATE_STATES").ok().and_then(|states| states.parse().ok());
+    let configured = std::env::var("QUORATE_STATES")
+        .ok()
+        .and_then(|states| states.parse().ok());
     configured.unwrap_or(12_000)
 }
 
@@ -36,14 +38,22 @@ fn bounds(candidates: &[u64], rounds_max: u64, crashes_max: u64) -> Bounds {
 /// Searches from `start`, and prints statistics. Panics with the choices that lead to a violation.
 fn explore<E: Engine>(what: &str, start: &Workbench<E>, bounds: Bounds) {
     let begin = Instant::now();
-    let plan = Search { bounds, depth_max: 200, states_max: states_max() };
+    let plan = Search {
+        bounds,
+        depth_max: 200,
+        states_max: states_max(),
+    };
     let found = search(start, &plan);
     println!(
         "engine {}, {what}: {} states, all within {} choices{}, {} invariants evaluated, {:.1} s",
         E::NAME,
         found.states,
         found.depth,
-        if found.exhausted { ", and there is nothing beyond" } else { "" },
+        if found.exhausted {
+            ", and there is nothing beyond"
+        } else {
+            ""
+        },
         found.checks,
         begin.elapsed().as_secs_f64(),
     );
@@ -64,12 +74,20 @@ fn led<E: Engine>(options: E::Options) -> Workbench<E> {
 fn concurrent_elections_keep_invariants<E: Engine>() {
     let mut start = Workbench::<E>::new(3, E::Options::default(), 1);
     start.sync_at_once = true;
-    explore("two candidates from the beginning", &start, bounds(&[1, 2], 2, 0));
+    explore(
+        "two candidates from the beginning",
+        &start,
+        bounds(&[1, 2], 2, 0),
+    );
 }
 
 /// A crash loses the writes that are not durable.
 fn proposal_with_rival_and_crash_keeps_invariants<E: Engine>() {
-    explore("a proposal, a rival and a crash", &led::<E>(E::Options::default()), bounds(&[2], 3, 1));
+    explore(
+        "a proposal, a rival and a crash",
+        &led::<E>(E::Options::default()),
+        bounds(&[2], 3, 1),
+    );
 }
 
 tests::on_every_engine! { tests::each:

@@ -39,7 +39,9 @@ fn execute_move<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Messa
         Move::HostHeartbeats(id) => {
             let member = cluster.member_mut(id);
             let (now, engine) = (member.now, member.engine.as_mut().expect("the member runs"));
-            (1..=3).filter(|other| *other != id).for_each(|other| engine.hear_pulse(NodeId(other), now));
+            (1..=3)
+                .filter(|other| *other != id)
+                .for_each(|other| engine.hear_pulse(NodeId(other), now));
         }
         Move::Wake(id, cut_off) => {
             let wait: Duration = cluster.engine(id).deadline().since(cluster.member(id).now);
@@ -58,8 +60,14 @@ fn execute_move<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Messa
 /// Asserts that only the newest leader serves lease reads. Returns the number of members that serve them.
 fn check_leases<E: Engine>(cluster: &Cluster<E>, moves: &[Move]) -> usize {
     let leaders = (1..=3).filter(|id| cluster.role(*id) == Role::Leader);
-    let leased: Vec<u64> =
-        leaders.filter(|id| cluster.clone().lease_read(*id, 1).is_some_and(|read| read.is_ok())).collect();
+    let leased: Vec<u64> = leaders
+        .filter(|id| {
+            cluster
+                .clone()
+                .lease_read(*id, 1)
+                .is_some_and(|read| read.is_ok())
+        })
+        .collect();
     assert!(
         leased.iter().all(|id| cluster.leader() == Some(*id)),
         "a lease outlasts its leader after {moves:?}"
@@ -74,7 +82,10 @@ fn visit<E: Engine>(
     moves: &mut Vec<Move>,
     left: u32,
 ) -> [usize; 3] {
-    let has_rivals = (1..=3).filter(|id| cluster.role(*id) == Role::Leader).count() > 1;
+    let has_rivals = (1..=3)
+        .filter(|id| cluster.role(*id) == Role::Leader)
+        .count()
+        > 1;
     let mut seen = [1, check_leases(cluster, moves), has_rivals.into()];
     for action in MOVES.into_iter().filter(|_| left > 0) {
         let mut after = cluster.clone();
@@ -82,7 +93,9 @@ fn visit<E: Engine>(
         moves.push(action);
         let below = visit(&after, heartbeat, moves, left - 1);
         moves.pop();
-        seen.iter_mut().zip(below).for_each(|(all, more)| *all += more);
+        seen.iter_mut()
+            .zip(below)
+            .for_each(|(all, more)| *all += more);
     }
     seen
 }
@@ -92,24 +105,41 @@ pub(crate) fn search<E: Engine>(with_leases: E::Options, moves: u32) {
     cluster.elect(1);
     cluster.run(timing().election_timeout_max);
     assert!((1..=3).all(|id| cluster.engine(id).may_rest()));
-    let message = cluster.engine(1).heartbeat(NodeId(3)).expect("node 1 is the leader");
-    let heartbeat = Packet { from: 1, to: 3, message, entries: Vec::new() };
+    let message = cluster
+        .engine(1)
+        .heartbeat(NodeId(3))
+        .expect("node 1 is the leader");
+    let heartbeat = Packet {
+        from: 1,
+        to: 3,
+        message,
+        entries: Vec::new(),
+    };
     let [states, leased, rivals] = visit(&cluster, &heartbeat, &mut Vec::new(), moves);
     println!(
         "engine {}, quiescence: {states} states within {moves} moves, {leased} with a lease, {rivals} with two leaders",
         E::NAME
     );
-    assert!(leased > 0 && rivals > 0, "the search visited no state with a lease or with 2 leaders");
+    assert!(
+        leased > 0 && rivals > 0,
+        "the search visited no state with a lease or with 2 leaders"
+    );
 }
 
 /// Returns the search depth, which `QUORATE_MOVES` overrides.
 fn moves() -> u32 {
-    std::env::var("QUORATE_MOVES").ok().and_then(|moves| moves.parse().ok()).unwrap_or(4)
+    std::env::var("QUORATE_MOVES")
+        .ok()
+        .and_then(|moves| moves.parse().ok())
+        .unwrap_or(4)
 }
 
 #[cfg(feature = "raft")]
 pub(crate) fn on_raft(moves: u32) {
-    search::<quorate::Raft>(quorate::config::RaftConfig::default().lease_drift_ppm_max(Some(0)), moves);
+    search::<quorate::Raft>(
+        quorate::config::RaftConfig::default().lease_drift_ppm_max(Some(0)),
+        moves,
+    );
 }
 
 #[cfg(feature = "raft")]

@@ -43,9 +43,16 @@ const SEEDS: u64 = 2000;
 
 /// Returns the property that the row's checker reports for this seed.
 fn reported<E: Engine>((checker, bug, _): Row, seed: u64) -> Option<&'static str> {
-    let plan = Plan { seed, steps: STEPS, nodes: None, faults: None };
+    let plan = Plan {
+        seed,
+        steps: STEPS,
+        nodes: None,
+        faults: None,
+    };
     mutate(Some(bug));
-    let ran = Run::of(plan).watched_by(checker).go_with::<E>(options::of::<E>(&plan));
+    let ran = Run::of(plan)
+        .watched_by(checker)
+        .go_with::<E>(options::of::<E>(&plan));
     mutate(None);
     ran.err().map(|failed| failed.0.property)
 }

@@ -219,5 +219,7 @@ pub(crate) const ALL: &[Mutation] = &[
 ];
 
 pub(crate) fn named(name: &str) -> Mutation {
-    *ALL.iter().find(|mutation| mutation.name == name).expect("it is in the catalogue")
+    *ALL.iter()
+        .find(|mutation| mutation.name == name)
+        .expect("it is in the catalogue")
 }

@@ -30,7 +30,11 @@ const ROWS: [(Property, &str); Property::ALL.len() - 1] = [
 const SEEDS: u64 = 300;
 
 /// Runs `seed` with `bug` enabled, and returns the failure.
-pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Property>) -> Option<Failed> {
+pub(crate) fn failure(
+    bug: &'static str,
+    seed: u64,
+    watched_by: Option<Property>,
+) -> Option<Failed> {
     let mut plan = Plan::drawn(seed);
     plan.watched_by = watched_by;
     mutate(Some(bug));
@@ -43,13 +47,19 @@ pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Property>
 fn each_group_property_alone_detects_its_bug() {
     let mut missed = Vec::new();
     for (property, bug) in ROWS {
-        let shows =
-            |seed: &u64| failure(bug, *seed, Some(property)).is_some_and(|it| it.law == Some(property));
+        let shows = |seed: &u64| {
+            failure(bug, *seed, Some(property)).is_some_and(|it| it.law == Some(property))
+        };
         let found = (0..SEEDS).find(shows);
         println!("{property}: {bug}: {found:?}");
         missed.extend(found.is_none().then_some((property, bug)));
     }
     assert!(missed.is_empty(), "not found in {SEEDS} seeds: {missed:?}");
-    let properties = Property::ALL.into_iter().filter(|property| *property != Property::Deadlines);
-    assert!(properties.eq(ROWS.map(|(property, _)| property)), "each has a row");
+    let properties = Property::ALL
+        .into_iter()
+        .filter(|property| *property != Property::Deadlines);
+    assert!(
+        properties.eq(ROWS.map(|(property, _)| property)),
+        "each has a row"
+    );
 }

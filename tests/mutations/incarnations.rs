@@ -20,7 +20,11 @@ const ROWS: [(Property, &str); 6] = [
 const SEEDS: u64 = 100;
 
 /// Runs `seed` with `bug` enabled, and returns the failure.
-pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Property>) -> Option<Failed> {
+pub(crate) fn failure(
+    bug: &'static str,
+    seed: u64,
+    watched_by: Option<Property>,
+) -> Option<Failed> {
     let mut plan = Plan::new(seed);
     plan.watched_by = watched_by;
     mutate(Some(bug));
@@ -33,8 +37,9 @@ pub(crate) fn failure(bug: &'static str, seed: u64, watched_by: Option<Property>
 fn each_incarnation_property_alone_detects_its_bug() {
     let mut missed = Vec::new();
     for (property, bug) in ROWS {
-        let shows =
-            |seed: &u64| failure(bug, *seed, Some(property)).is_some_and(|it| it.property == Some(property));
+        let shows = |seed: &u64| {
+            failure(bug, *seed, Some(property)).is_some_and(|it| it.property == Some(property))
+        };
         let found = (0..SEEDS).find(shows);
         println!("{property}: {bug}: {found:?}");
         missed.extend(found.is_none().then_some((property, bug)));

@@ -47,8 +47,10 @@ const SAMPLE: &[&str] = &[
 #[test]
 fn simulator_detects_sample_of_seeded_bugs() {
     std::panic::set_hook(Box::new(|_| {})); // the bugs are expected to fail assertions
-    let escaped: Vec<_> =
-        SAMPLE.iter().filter(|name| simulated::search_seeds(named(name), 1, 100).caught == 0).collect();
+    let escaped: Vec<_> = SAMPLE
+        .iter()
+        .filter(|name| simulated::search_seeds(named(name), 1, 100).caught == 0)
+        .collect();
     assert!(escaped.is_empty(), "not found in 100 seeds: {escaped:?}");
 }
 
@@ -56,16 +58,32 @@ fn simulator_detects_sample_of_seeded_bugs() {
 fn catalogue_matches_code_and_page() {
     let root = tests::root();
     let mut in_code = BTreeSet::new();
-    for directory in ["consensus-api", "raft", "paxos", "node", "node/replica", "storage-file"] {
+    for directory in [
+        "consensus-api",
+        "raft",
+        "paxos",
+        "node",
+        "node/replica",
+        "storage-file",
+    ] {
         names_in(&root.join(directory).join("src"), &mut in_code);
     }
-    let listed: BTreeSet<String> = ALL.iter().map(|mutation| mutation.name.to_owned()).collect();
-    assert_eq!(in_code, listed, "tests/mutations/catalogue.rs and the code differ");
+    let listed: BTreeSet<String> = ALL
+        .iter()
+        .map(|mutation| mutation.name.to_owned())
+        .collect();
+    assert_eq!(
+        in_code, listed,
+        "tests/mutations/catalogue.rs and the code differ"
+    );
     assert!(ALL.is_sorted_by_key(|mutation| mutation.name));
     let page = fs::read_to_string(root.join(table::PAGE)).expect("the page is there");
     let rows = table::rows(&page);
     let on_page: BTreeSet<String> = rows.iter().map(|(name, _)| name.clone()).collect();
-    assert_eq!(on_page, listed, "the page is out of date; see the top of this file");
+    assert_eq!(
+        on_page, listed,
+        "the page is out of date; see the top of this file"
+    );
     let escaped: Vec<_> = rows.iter().filter(|(_, caught)| !caught).collect();
     assert!(escaped.is_empty(), "{escaped:?}");
 }
@@ -82,7 +100,10 @@ fn names_in(directory: &Path, names: &mut BTreeSet<String>) {
                 .filter(|line| !line.trim_start().starts_with("//"))
                 .collect::<Vec<_>>()
                 .join("\n");
-            let found = code.split("mutated(\"").skip(1).filter_map(|rest| rest.split_once('"'));
+            let found = code
+                .split("mutated(\"")
+                .skip(1)
+                .filter_map(|rest| rest.split_once('"'));
             names.extend(found.map(|(name, _)| name.to_owned()));
         }
     }

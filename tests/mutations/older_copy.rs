@@ -11,11 +11,22 @@ const SEEDS: u64 = 60;
 
 #[test]
 fn simulator_on_files_detects_accepted_older_copy() {
-    let faults =
-        Faults { disk_damage_every_ms: 1000, crash_every_ms: 1000, down_max_ms: 500, ..Faults::none() };
+    let faults = Faults {
+        disk_damage_every_ms: 1000,
+        crash_every_ms: 1000,
+        down_max_ms: 500,
+        ..Faults::none()
+    };
     let property = |seed| {
-        let plan = Plan { seed, steps: 3000, nodes: Some(3), faults: Some(faults) };
-        let ran = Run::of(plan).on(|_, seed| files::Files::new(seed)).go::<Raft>();
+        let plan = Plan {
+            seed,
+            steps: 3000,
+            nodes: Some(3),
+            faults: Some(faults),
+        };
+        let ran = Run::of(plan)
+            .on(|_, seed| files::Files::new(seed))
+            .go::<Raft>();
         ran.err().map(|failed| failed.0.property)
     };
     let first = |bug| {
@@ -26,5 +37,8 @@ fn simulator_on_files_detects_accepted_older_copy() {
     };
     assert_eq!(first(None), None);
     let found = first(Some("file/older-copy-believed"));
-    assert!(matches!(found, Some((_, "a disk holds what was acknowledged"))), "{found:?}");
+    assert!(
+        matches!(found, Some((_, "a disk holds what was acknowledged"))),
+        "{found:?}"
+    );
 }

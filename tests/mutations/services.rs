@@ -9,7 +9,10 @@ use crate::programs::on_disk;
 /// Parts of the causes of failures, each with the property that it belongs to.
 const PROPERTIES: [(&str, &str); 5] = [
     ("lacks entries up to", "a node starts after a power loss"),
-    ("the change stream of", "the change stream has the applied commands"),
+    (
+        "the change stream of",
+        "the change stream has the applied commands",
+    ),
     ("has lost a session", "sessions survive a restart"),
     ("a request is applied twice", "sessions survive a restart"),
     ("a timer fires twice", "a timer fires once"),

@@ -31,7 +31,8 @@ pub(crate) fn search_seeds(mutation: Mutation, least: u64, most: u64) -> SearchR
         } else if mutation.is_of_incarnations() {
             shows_in_incarnations(mutation, seed)
         } else if mutation.is_of_services() {
-            services::failure(mutation.name, seed).map(|property| (Raft::NAME.0, property.to_owned()))
+            services::failure(mutation.name, seed)
+                .map(|property| (Raft::NAME.0, property.to_owned()))
         } else if mutation.name.starts_with("raft/") {
             shows::<Raft>(mutation, seed)
         } else if mutation.name.starts_with("paxos/") {
@@ -50,23 +51,44 @@ pub(crate) fn search_seeds(mutation: Mutation, least: u64, most: u64) -> SearchR
 /// Runs `seed` in the single-cluster simulator. Returns the engine and the violated property, if the run fails.
 fn shows<E: Engine>(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     mutate(Some(mutation.name));
-    let plan = Plan { seed, steps: STEPS, nodes: None, faults: None };
+    let plan = Plan {
+        seed,
+        steps: STEPS,
+        nodes: None,
+        faults: None,
+    };
     let ran = Run::of(plan).go_with::<E>(options::of::<E>(&plan));
     mutate(None);
     let (violation, _) = *ran.err()?;
-    let message =
-        if violation.property == "an assertion" { violation.what } else { violation.property.to_owned() };
-    Some((E::NAME.0, message.lines().next().unwrap_or_default().to_owned()))
+    let message = if violation.property == "an assertion" {
+        violation.what
+    } else {
+        violation.property.to_owned()
+    };
+    Some((
+        E::NAME.0,
+        message.lines().next().unwrap_or_default().to_owned(),
+    ))
 }
 
 /// Runs `seed` in the simulator of hosts. Returns the engine and the violated property, if the run fails.
 fn shows_on_hosts(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     let failed = hosted::failure(mutation.name, seed, None)?;
-    Some((Raft::NAME.0, failed.law.map_or("an assertion".to_owned(), |property| property.to_string())))
+    Some((
+        Raft::NAME.0,
+        failed
+            .law
+            .map_or("an assertion".to_owned(), |property| property.to_string()),
+    ))
 }
 
 /// Runs `seed` in the simulation of incarnations. Returns the engine and the violated property, if the run fails.
 fn shows_in_incarnations(mutation: Mutation, seed: u64) -> Option<(&'static str, String)> {
     let failed = incarnations::failure(mutation.name, seed, None)?;
-    Some((Raft::NAME.0, failed.property.map_or("an assertion".to_owned(), |property| property.to_string())))
+    Some((
+        Raft::NAME.0,
+        failed
+            .property
+            .map_or("an assertion".to_owned(), |property| property.to_string()),
+    ))
 }

@@ -52,11 +52,17 @@ QUORATE_BLESS=1 cargo test --profile proof --all-features --test mutations full_
 fn chosen() -> Vec<Mutation> {
     let chosen = std::env::var("QUORATE_BUGS").unwrap_or_default();
     let is_chosen = |name: &str| chosen.split(',').any(|part| name.contains(part));
-    ALL.iter().filter(|bug| is_chosen(bug.name)).copied().collect()
+    ALL.iter()
+        .filter(|bug| is_chosen(bug.name))
+        .copied()
+        .collect()
 }
 
 /// Calls `work` for each bug, on all processors. Returns the results by the name of the bug.
-fn for_each<T: Send>(bugs: &[Mutation], work: impl Fn(Mutation) -> T + Sync) -> BTreeMap<&'static str, T> {
+fn for_each<T: Send>(
+    bugs: &[Mutation],
+    work: impl Fn(Mutation) -> T + Sync,
+) -> BTreeMap<&'static str, T> {
     std::panic::set_hook(Box::new(|_| {})); // the bugs are expected to fail assertions
     let (next, results) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
@@ -65,7 +71,10 @@ fn for_each<T: Send>(bugs: &[Mutation], work: impl Fn(Mutation) -> T + Sync) -> 
             scope.spawn(|| {
                 while let Some(bug) = bugs.get(next.fetch_add(1, Ordering::Relaxed)) {
                     let result = work(*bug);
-                    results.lock().expect("no worker panics").insert(bug.name, result);
+                    results
+                        .lock()
+                        .expect("no worker panics")
+                        .insert(bug.name, result);
                 }
             });
         }
@@ -78,31 +87,47 @@ fn for_each<T: Send>(bugs: &[Mutation], work: impl Fn(Mutation) -> T + Sync) -> 
 pub(crate) fn undetected() -> Vec<&'static str> {
     let page = fs::read_to_string(tests::root().join(PAGE)).expect("the page exists");
     let detections = for_each(&chosen(), |bug| {
-        let row = page.lines().find(|line| line.starts_with(&format!("| `{}` ", bug.name)));
+        let row = page
+            .lines()
+            .find(|line| line.starts_with(&format!("| `{}` ", bug.name)));
         let detection = first_detection(bug, row.is_some_and(is_detected_by_simulator));
-        eprintln!("{}: {}", bug.name, detection.as_deref().unwrap_or("NOT DETECTED"));
+        eprintln!(
+            "{}: {}",
+            bug.name,
+            detection.as_deref().unwrap_or("NOT DETECTED")
+        );
         detection
     });
-    detections.into_iter().filter(|(_, detection)| detection.is_none()).map(|(name, _)| name).collect()
+    detections
+        .into_iter()
+        .filter(|(_, detection)| detection.is_none())
+        .map(|(name, _)| name)
+        .collect()
 }
 
 /// Describes the first seed or test that detects `bug`. The simulator runs only if the page says that it can detect the bug.
 fn first_detection(bug: Mutation, uses_simulator: bool) -> Option<String> {
-    if uses_simulator && let Some((seed, engine, property)) = search_seeds(bug, 0, SEEDS_MAX).first {
+    if uses_simulator && let Some((seed, engine, property)) = search_seeds(bug, 0, SEEDS_MAX).first
+    {
         return Some(format!("seed {seed}, {engine}: {property}"));
     }
     [&[][..], &["--ignored"]].into_iter().find_map(|selection| {
-        tested::suites(bug.part()).iter().find_map(|(layer, suite)| {
-            let test = tested::first_failure(suite, Some(bug.name), selection)?;
-            let fails_without_bug =
-                tested::first_failure(suite, None, &["--include-ignored", "--exact", &test]).is_some();
-            (!fails_without_bug).then(|| format!("{layer}: {test}"))
-        })
+        tested::suites(bug.part())
+            .iter()
+            .find_map(|(layer, suite)| {
+                let test = tested::first_failure(suite, Some(bug.name), selection)?;
+                let fails_without_bug =
+                    tested::first_failure(suite, None, &["--include-ignored", "--exact", &test])
+                        .is_some();
+                (!fails_without_bug).then(|| format!("{layer}: {test}"))
+            })
     })
 }
 
 fn is_detected_by_simulator(row: &str) -> bool {
-    row.split(" | ").nth(2).is_some_and(|cell| !cell.starts_with("none") && cell != "–")
+    row.split(" | ")
+        .nth(2)
+        .is_some_and(|cell| !cell.starts_with("none") && cell != "–")
 }
 
 /// Runs every layer against every bug, and writes the page if `QUORATE_BLESS` is set.
@@ -110,7 +135,11 @@ pub(crate) fn write() {
     let bugs = chosen();
     let parts: BTreeSet<&str> = bugs.iter().map(|bug| bug.part()).collect();
     for suite in parts.into_iter().flat_map(tested::suites) {
-        assert_eq!(tested::failing(suite.1, None), Some(0), "the tests must pass without bugs: {suite:?}");
+        assert_eq!(
+            tested::failing(suite.1, None),
+            Some(0),
+            "the tests must pass without bugs: {suite:?}"
+        );
     }
     let rows = for_each(&bugs, |bug| {
         let row = row(bug);
@@ -119,7 +148,11 @@ pub(crate) fn write() {
     });
     let file = tests::root().join(PAGE);
     let before = fs::read_to_string(&file).unwrap_or_default();
-    let kept = |name: &str| before.lines().find(|line| line.starts_with(&format!("| `{name}` ")));
+    let kept = |name: &str| {
+        before
+            .lines()
+            .find(|line| line.starts_with(&format!("| `{name}` ")))
+    };
     let all = ALL.iter().filter_map(|bug| match rows.get(bug.name) {
         Some(row) => Some(row.clone()),
         None => kept(bug.name).map(|row| format!("{row}\n")),
@@ -128,18 +161,29 @@ pub(crate) fn write() {
     if std::env::var("QUORATE_BLESS").is_ok() {
         fs::write(file, &page).expect("the page can be written");
     }
-    let escaped: Vec<String> =
-        self::rows(&page).into_iter().filter(|(_, caught)| !caught).map(|(name, _)| name).collect();
+    let escaped: Vec<String> = self::rows(&page)
+        .into_iter()
+        .filter(|(_, caught)| !caught)
+        .map(|(name, _)| name)
+        .collect();
     assert!(escaped.is_empty(), "nothing finds {escaped:?}");
 }
 
 fn row(bug: Mutation) -> String {
-    let (least, most) = if bug.part() == "file" { (0, 0) } else { (SEEDS, SEEDS_MAX) };
+    let (least, most) = if bug.part() == "file" {
+        (0, 0)
+    } else {
+        (SEEDS, SEEDS_MAX)
+    };
     let most = std::env::var("QUORATE_SEEDS")
         .ok()
         .and_then(|configured| configured.parse().ok())
         .map_or(most, |configured| most.min(configured));
-    let SearchResult { seeds, caught, first } = search_seeds(bug, least.min(most), most);
+    let SearchResult {
+        seeds,
+        caught,
+        first,
+    } = search_seeds(bug, least.min(most), most);
     let simulated = match (seeds, caught) {
         (0, _) => "–".to_owned(),
         (seeds, 0) => format!("none of {seeds}"),
@@ -152,7 +196,11 @@ fn row(bug: Mutation) -> String {
     for (layer, suite) in tested::suites(bug.part()) {
         let failing = tested::failing(suite, Some(bug.name));
         let failing = failing.map_or("do not end".to_owned(), |count| {
-            if count == 0 { "none".to_owned() } else { count.to_string() }
+            if count == 0 {
+                "none".to_owned()
+            } else {
+                count.to_string()
+            }
         });
         let comma = if tests.is_empty() { "" } else { ", " };
         let _ = write!(tests, "{comma}{layer}: {failing}");
@@ -160,7 +208,10 @@ fn row(bug: Mutation) -> String {
     if tests.is_empty() {
         tests.push('–');
     }
-    format!("| `{}` | {} | {simulated} | {detected_by} | {tests} |\n", bug.name, bug.what)
+    format!(
+        "| `{}` | {} | {simulated} | {detected_by} | {tests} |\n",
+        bug.name, bug.what
+    )
 }
 
 /// Parses the rows of the page: each bug's name, and whether any layer detected the bug.

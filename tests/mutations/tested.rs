@@ -15,22 +15,74 @@ pub(crate) fn suites(part: &str) -> &'static [(&'static str, &'static [&'static 
     const ON: &str = "--features=consensus-api/mutations";
     const ROOT_ON: &str = "--features=__mutations";
     const RAFT: (&str, &[&str]) = ("protocol tests", &["-p", "quorate-raft", ON]);
-    const PAXOS: (&str, &[&str]) = ("protocol tests", &["-p", "quorate-paxos", ON, "--test", "protocol"]);
-    const NODE: (&str, &[&str]) =
-        ("unit tests", &["-p", "quorate-node", "-p", "quorate-replica", ON, "--lib"]);
-    const REPLICA: (&str, &[&str]) =
-        ("replica tests", &["-p", "quorate-tests", ROOT_ON, "--test", "components", "replica::"]);
-    const VOCABULARY: (&str, &[&str]) =
-        ("unit tests", &["-p", "quorate-consensus-api", "--features=mutations"]);
+    const PAXOS: (&str, &[&str]) = (
+        "protocol tests",
+        &["-p", "quorate-paxos", ON, "--test", "protocol"],
+    );
+    const NODE: (&str, &[&str]) = (
+        "unit tests",
+        &["-p", "quorate-node", "-p", "quorate-replica", ON, "--lib"],
+    );
+    const REPLICA: (&str, &[&str]) = (
+        "replica tests",
+        &[
+            "-p",
+            "quorate-tests",
+            ROOT_ON,
+            "--test",
+            "components",
+            "replica::",
+        ],
+    );
+    const VOCABULARY: (&str, &[&str]) = (
+        "unit tests",
+        &["-p", "quorate-consensus-api", "--features=mutations"],
+    );
     const FILE: (&str, &[&str]) = ("storage tests", &["-p", "quorate-storage-file", ON]);
-    const CONFORMANCE: (&str, &[&str]) =
-        ("conformance", &["-p", "quorate-tests", ROOT_ON, "--test", "components", "conformance::file"]);
-    const FILES_OF_GROUPS: (&str, &[&str]) =
-        ("storage tests of groups", &["-p", "quorate-storage-file", ON, "--test", "storage", "groups::"]);
-    const HOST: (&str, &[&str]) =
-        ("incidents of groups", &["-p", "quorate-tests", ROOT_ON, "--test", "groups", "incidents::raft::"]);
-    const SLOW_APPLY: (&str, &[&str]) =
-        ("cluster tests", &["-p", "quorate-tests", ROOT_ON, "--test", "cluster", "slow_apply::"]);
+    const CONFORMANCE: (&str, &[&str]) = (
+        "conformance",
+        &[
+            "-p",
+            "quorate-tests",
+            ROOT_ON,
+            "--test",
+            "components",
+            "conformance::file",
+        ],
+    );
+    const FILES_OF_GROUPS: (&str, &[&str]) = (
+        "storage tests of groups",
+        &[
+            "-p",
+            "quorate-storage-file",
+            ON,
+            "--test",
+            "storage",
+            "groups::",
+        ],
+    );
+    const HOST: (&str, &[&str]) = (
+        "incidents of groups",
+        &[
+            "-p",
+            "quorate-tests",
+            ROOT_ON,
+            "--test",
+            "groups",
+            "incidents::raft::",
+        ],
+    );
+    const SLOW_APPLY: (&str, &[&str]) = (
+        "cluster tests",
+        &[
+            "-p",
+            "quorate-tests",
+            ROOT_ON,
+            "--test",
+            "cluster",
+            "slow_apply::",
+        ],
+    );
     match part {
         "services" => &[],
         "slow state machines" => &[SLOW_APPLY],
@@ -54,29 +106,59 @@ fn cargo_test(suite: &[&str], mutation: Option<&str>) -> Command {
         command
     };
     let built = cargo().arg("--no-run").output().expect("cargo runs");
-    assert!(built.status.success(), "{suite:?} does not build: {}", String::from_utf8_lossy(&built.stderr));
+    assert!(
+        built.status.success(),
+        "{suite:?} does not build: {}",
+        String::from_utf8_lossy(&built.stderr)
+    );
     let mut command = cargo();
     // The suites expect a range in QUORATE_SEEDS, not a count.
-    command.env_remove("QUORATE_MUTATION").env_remove("QUORATE_SEEDS");
+    command
+        .env_remove("QUORATE_MUTATION")
+        .env_remove("QUORATE_SEEDS");
     command.envs(mutation.map(|name| ("QUORATE_MUTATION", name)));
-    command.stdin(Stdio::null()).stderr(Stdio::null()).stdout(Stdio::piped()).process_group(0);
+    command
+        .stdin(Stdio::null())
+        .stderr(Stdio::null())
+        .stdout(Stdio::piped())
+        .process_group(0);
     command
 }
 
 /// Kills Cargo and the test binary that it runs.
 fn kill(mut cargo: Child) {
     let group = format!("kill -s KILL -- -{}", cargo.id());
-    Command::new("sh").args(["-c", &group]).stderr(Stdio::null()).status().expect("sh runs");
+    Command::new("sh")
+        .args(["-c", &group])
+        .stderr(Stdio::null())
+        .status()
+        .expect("sh runs");
     cargo.wait().expect("cargo can be waited for");
 }
 
 /// Runs `suite` until a test fails, and returns the name of that test. `arguments` go to the test binaries.
-pub(crate) fn first_failure(suite: &[&str], mutation: Option<&str>, arguments: &[&str]) -> Option<String> {
-    let mut child = cargo_test(suite, mutation).arg("--").args(arguments).spawn().expect("cargo runs");
-    let lines = BufReader::new(child.stdout.take().expect("it is piped")).lines().map_while(Result::ok);
+pub(crate) fn first_failure(
+    suite: &[&str],
+    mutation: Option<&str>,
+    arguments: &[&str],
+) -> Option<String> {
+    let mut child = cargo_test(suite, mutation)
+        .arg("--")
+        .args(arguments)
+        .spawn()
+        .expect("cargo runs");
+    let lines = BufReader::new(child.stdout.take().expect("it is piped"))
+        .lines()
+        .map_while(Result::ok);
     let (sender, failure) = mpsc::channel();
     thread::spawn(move || {
-        let name = |line: String| Some(line.strip_prefix("test ")?.strip_suffix(" ... FAILED")?.to_owned());
+        let name = |line: String| {
+            Some(
+                line.strip_prefix("test ")?
+                    .strip_suffix(" ... FAILED")?
+                    .to_owned(),
+            )
+        };
         sender.send({ lines }.find_map(name))
     });
     let failure = failure.recv_timeout(TIME_MAX).ok().flatten();
@@ -106,10 +188,14 @@ pub(crate) fn failing(suite: &[&str], mutation: Option<&str>) -> Option<u64> {
         }
         thread::sleep(Duration::from_millis(50));
     }
-    let text = reader.join().expect("it only reads").expect("cargo's output is UTF-8");
+    let text = reader
+        .join()
+        .expect("it only reads")
+        .expect("cargo's output is UTF-8");
     let results = text.lines().filter(|line| line.starts_with("test result:"));
     let failed = |line: &str| {
-        line.split_once(" failed").and_then(|(before, _)| before.rsplit(' ').next()?.parse::<u64>().ok())
+        line.split_once(" failed")
+            .and_then(|(before, _)| before.rsplit(' ').next()?.parse::<u64>().ok())
     };
     let counts: Vec<u64> = results.filter_map(failed).collect();
     assert!(!counts.is_empty(), "no test ran: cargo test {suite:?}");

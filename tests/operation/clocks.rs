@@ -32,7 +32,10 @@ struct Skewed {
     clocks: [SkewedClock; 3],
 }
 
-const SOON: Wait = Wait { timeout: Duration::from_secs(30), interval: Duration::from_millis(100) };
+const SOON: Wait = Wait {
+    timeout: Duration::from_secs(30),
+    interval: Duration::from_millis(100),
+};
 const HOUR: i64 = 3_600_000;
 const TEN_YEARS: i64 = 87_660 * HOUR;
 
@@ -46,8 +49,16 @@ impl Skewed {
             .election_timeout_max(election_timeout_max);
         let setup = ClusterSetup::<Selected>::new("clocks", 1..=3).config(config);
         let clocks: [SkewedClock; 3] = Default::default();
-        let start = |id| setup.builder(id, Times::default()).clock(clocks[id as usize - 1].clone()).start();
-        Self { nodes: [1, 2, 3].map(|id| start(id).unwrap()), clocks }
+        let start = |id| {
+            setup
+                .builder(id, Times::default())
+                .clock(clocks[id as usize - 1].clone())
+                .start()
+        };
+        Self {
+            nodes: [1, 2, 3].map(|id| start(id).unwrap()),
+            clocks,
+        }
     }
 
     async fn leader(&self) -> usize {
@@ -70,7 +81,10 @@ impl Skewed {
 /// A leader whose clock is behind refuses no write, and a leader whose clock is ahead expires nothing early.
 #[tokio::test]
 async fn leader_with_wrong_clock_keeps_log_time_correct() {
-    if !selected::can_take("leader_with_wrong_clock_keeps_log_time_correct", Needs::Leader) {
+    if !selected::can_take(
+        "leader_with_wrong_clock_keeps_log_time_correct",
+        Needs::Leader,
+    ) {
         return;
     }
     let cluster = Skewed::start();
@@ -112,11 +126,16 @@ async fn leader_with_wrong_clock_warns_and_transfers_leadership() {
         }
         cluster.set_skew(wrong, HOUR + 500);
         let warns = |node: &Node<Times>| {
-            node.status().notes.iter().any(|note| note.contains("wall clock is 3600 s ahead of"))
+            node.status()
+                .notes
+                .iter()
+                .any(|note| note.contains("wall clock is 3600 s ahead of"))
         };
         let node = &cluster.nodes[wrong];
-        let has_transferred = async || warns(node) && node.wait_for_leader().await.unwrap() != node.id();
-        SOON.until("the leader warns and transfers leadership", has_transferred).await;
+        let has_transferred =
+            async || warns(node) && node.wait_for_leader().await.unwrap() != node.id();
+        SOON.until("the leader warns and transfers leadership", has_transferred)
+            .await;
         assert_eq!(cluster.nodes.iter().filter(|node| warns(node)).count(), 1);
     }
 }
@@ -128,7 +147,13 @@ async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
     let setup = ClusterSetup::<Selected>::new("clocks", [1]).on_files();
     let clock = SkewedClock::default();
     clock.set_ahead_ms(HOUR);
-    let start = || setup.builder(1, Times::default()).clock(clock.clone()).start().unwrap();
+    let start = || {
+        setup
+            .builder(1, Times::default())
+            .clock(clock.clone())
+            .start()
+            .unwrap()
+    };
     let node = start();
     let before = node.propose(()).await.unwrap();
     node.take_snapshot().await.unwrap();
@@ -137,6 +162,9 @@ async fn log_time_advances_after_a_snapshot_that_is_ahead_of_it() {
     let node = start();
     let began = node.propose(()).await.unwrap();
     assert!(began >= before);
-    SOON.until("log time advances", async || node.propose(()).await.unwrap() >= began + 1_000).await;
+    SOON.until("log time advances", async || {
+        node.propose(()).await.unwrap() >= began + 1_000
+    })
+    .await;
     node.shutdown().await;
 }

@@ -25,7 +25,10 @@ use tracing_subscriber::registry::LookupSpan;
 #[derive(Clone, Debug)]
 struct Line {
     /// The event's target, which is a module path.
-    #[cfg_attr(not(feature = "tcp"), allow(dead_code, reason = "only tests of optional features read it"))]
+    #[cfg_attr(
+        not(feature = "tcp"),
+        allow(dead_code, reason = "only tests of optional features read it")
+    )]
     target: &'static str,
     level: Level,
     /// The enclosing spans with their fields, innermost first.
@@ -42,8 +45,13 @@ impl Capture {
     fn of_this_thread() -> (Self, DefaultGuard) {
         let capture = Self::default();
         // With only a single subscriber, another test's thread could disable a callsite for all threads.
-        std::mem::forget(tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
-        (capture.clone(), tracing::subscriber::set_default(tracing_subscriber::registry().with(capture)))
+        std::mem::forget(tracing::Dispatch::new(
+            tracing::subscriber::NoSubscriber::new(),
+        ));
+        (
+            capture.clone(),
+            tracing::subscriber::set_default(tracing_subscriber::registry().with(capture)),
+        )
     }
 
     fn lines(&self) -> Vec<Line> {
@@ -52,7 +60,10 @@ impl Capture {
 
     /// Returns the lines of level `INFO` or more severe.
     fn info_lines(&self) -> Vec<Line> {
-        self.lines().into_iter().filter(|line| line.level <= Level::INFO).collect()
+        self.lines()
+            .into_iter()
+            .filter(|line| line.level <= Level::INFO)
+            .collect()
     }
 }
 
@@ -77,8 +88,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Capture {
         let mut text = Text(String::new());
         event.record(&mut text);
         let spans = context.event_scope(event).into_iter().flatten();
-        let spans =
-            spans.filter_map(|span| span.extensions().get::<Text>().map(|text| text.0.clone())).collect();
+        let spans = spans
+            .filter_map(|span| span.extensions().get::<Text>().map(|text| text.0.clone()))
+            .collect();
         self.0.lock().unwrap().push(Line {
             target: event.metadata().target(),
             level: *event.metadata().level(),
@@ -101,12 +113,24 @@ async fn one_line_per_event_and_none_per_entry() {
     let cluster = sums(3).start(Sum::default);
     let nodes = cluster.nodes();
     nodes[0].propose(1).await.unwrap();
-    let leaders =
-        |lines: &[Line]| lines.iter().filter(|line| line.text.contains("message=became leader ")).count();
+    let leaders = |lines: &[Line]| {
+        lines
+            .iter()
+            .filter(|line| line.text.contains("message=became leader "))
+            .count()
+    };
     if has_leaders {
-        assert!(leaders(&capture.info_lines()) >= 1, "{:?}", capture.info_lines());
+        assert!(
+            leaders(&capture.info_lines()) >= 1,
+            "{:?}",
+            capture.info_lines()
+        );
     }
-    for line in capture.lines().iter().filter(|line| line.level <= Level::DEBUG) {
+    for line in capture
+        .lines()
+        .iter()
+        .filter(|line| line.level <= Level::DEBUG)
+    {
         assert!(
             line.spans.iter().any(|span| span.starts_with("node ")),
             "the line does not name its node: {line:?}"
@@ -117,15 +141,29 @@ async fn one_line_per_event_and_none_per_entry() {
     for _ in 0..500 {
         nodes[1].propose(1).await.unwrap();
     }
-    let above_trace = capture.lines()[before..].iter().filter(|line| line.level < Level::TRACE).count();
-    assert!(above_trace < 50, "{above_trace} lines for 500 entries: {:?}", &capture.lines()[before..]);
+    let above_trace = capture.lines()[before..]
+        .iter()
+        .filter(|line| line.level < Level::TRACE)
+        .count();
+    assert!(
+        above_trace < 50,
+        "{above_trace} lines for 500 entries: {:?}",
+        &capture.lines()[before..]
+    );
 
     if has_leaders {
         let led = leaders(&capture.info_lines());
         let [leader, follower] = cluster.roles().await.map(|id| cluster.node(id));
         leader.shutdown().await;
-        tokio::time::timeout(Duration::from_secs(60), follower.propose(1)).await.unwrap().unwrap();
-        assert!(leaders(&capture.info_lines()) > led, "the new leader is logged: {:?}", capture.info_lines());
+        tokio::time::timeout(Duration::from_secs(60), follower.propose(1))
+            .await
+            .unwrap()
+            .unwrap();
+        assert!(
+            leaders(&capture.info_lines()) > led,
+            "the new leader is logged: {:?}",
+            capture.info_lines()
+        );
     }
 }
 
@@ -151,18 +189,35 @@ async fn leadership_loss_is_logged_with_cause() {
     let [first] = cluster.roles().await.map(|id| cluster.node(id));
     first.transfer_leadership(None).await.unwrap();
     assert_eq!(
-        count_lines(&capture, first, "lost leadership: it transferred leadership"),
+        count_lines(
+            &capture,
+            first,
+            "lost leadership: it transferred leadership"
+        ),
         1,
         "{:?}",
         capture.info_lines()
     );
 
-    let leads = async || cluster.nodes().iter().find(|node| node.status().role == Role::Leader);
+    let leads = async || {
+        cluster
+            .nodes()
+            .iter()
+            .find(|node| node.status().role == Role::Leader)
+    };
     let second = eventually("the next leader", leads).await;
     cluster.network.isolate(second.id());
-    second.watch().wait_for(|status| status.role != Role::Leader).await.unwrap();
+    second
+        .watch()
+        .wait_for(|status| status.role != Role::Leader)
+        .await
+        .unwrap();
     assert_eq!(
-        count_lines(&capture, second, "lost leadership: it lost contact with a quorum"),
+        count_lines(
+            &capture,
+            second,
+            "lost leadership: it lost contact with a quorum"
+        ),
         1,
         "{:?}",
         capture.info_lines()
@@ -179,12 +234,22 @@ async fn leadership_loss_is_logged_with_cause() {
 async fn every_line_names_its_cluster() {
     let (capture, _guard) = Capture::of_this_thread();
     for cluster in ["north", "south"] {
-        lone_node(cluster, Sum(0)).start().unwrap().propose(1).await.unwrap();
+        lone_node(cluster, Sum(0))
+            .start()
+            .unwrap()
+            .propose(1)
+            .await
+            .unwrap();
     }
     for cluster in ["north", "south"] {
         let cluster_field = format!("cluster={cluster} ");
-        let names_cluster = |line: &Line| line.spans.iter().any(|span| span.contains(&cluster_field));
-        assert!(capture.info_lines().iter().any(names_cluster), "{:?}", capture.info_lines());
+        let names_cluster =
+            |line: &Line| line.spans.iter().any(|span| span.contains(&cluster_field));
+        assert!(
+            capture.info_lines().iter().any(names_cluster),
+            "{:?}",
+            capture.info_lines()
+        );
     }
     for line in capture.lines() {
         assert!(
@@ -205,7 +270,10 @@ struct Talkative {
 mod logged_u64 {
     use serde::{Deserialize, Deserializer, Serializer};
 
-    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde requires this signature")]
+    #[allow(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde requires this signature"
+    )]
     pub(super) fn serialize<S: Serializer>(number: &u64, to: S) -> Result<S::Ok, S::Error> {
         tracing::info!("is written");
         to.serialize_u64(*number)
@@ -266,16 +334,23 @@ async fn lines_from_other_threads_name_their_node() {
         }
     }
     let spans_of = |id| places.map(|(cluster, _)| vec![format!("node id={id} cluster={cluster} ")]);
-    let (joined, all) =
-        (BTreeSet::from(spans_of(2)), BTreeSet::from_iter([spans_of(1), spans_of(2)].concat()));
+    let (joined, all) = (
+        BTreeSet::from(spans_of(2)),
+        BTreeSet::from_iter([spans_of(1), spans_of(2)].concat()),
+    );
     let spans_with_message = |fragment: &str| -> BTreeSet<_> {
-        let lines =
-            capture.info_lines().into_iter().filter(|line| line.text == format!("message={fragment} "));
+        let lines = capture
+            .info_lines()
+            .into_iter()
+            .filter(|line| line.text == format!("message={fragment} "));
         lines.map(|line| line.spans).collect()
     };
     assert_eq!(spans_with_message("applies"), all);
     assert_eq!(spans_with_message("is written"), all);
-    assert!(spans_with_message("is read").is_superset(&joined), "the node that joined was sent a snapshot");
+    assert!(
+        spans_with_message("is read").is_superset(&joined),
+        "the node that joined was sent a snapshot"
+    );
     assert!(
         spans_with_message("is read").is_subset(&all),
         "no other node reads: {:?}",
@@ -303,7 +378,11 @@ async fn storage_warnings_name_their_node() {
         node.propose(1).await.unwrap();
         node.take_snapshot().await.unwrap();
         node.propose(1).await.unwrap();
-        plan.fail(Operation::Name, nth, Failure::Error(std::io::ErrorKind::PermissionDenied));
+        plan.fail(
+            Operation::Name,
+            nth,
+            Failure::Error(std::io::ErrorKind::PermissionDenied),
+        );
         // A failure of another operation stops the node.
         let _ = node.take_snapshot().await;
         node.shutdown().await;
@@ -313,7 +392,11 @@ async fn storage_warnings_name_their_node() {
     info_lines.retain(|line| line.target.contains("storage_file") && line.level <= Level::WARN);
     assert!(!info_lines.is_empty(), "at least 1 line is logged");
     for line in info_lines {
-        assert_eq!(line.spans, ["node id=1 cluster=files "], "the line does not name its node: {line:?}");
+        assert_eq!(
+            line.spans,
+            ["node id=1 cluster=files "],
+            "the line does not name its node: {line:?}"
+        );
     }
 }
 
@@ -324,34 +407,62 @@ async fn transport_names_its_node_and_logs_refusal_once() {
     let (capture, _guard) = Capture::of_this_thread();
     let members = sums(3).on_tcp();
     let strangers = members.other_cluster("strangers", 1..=3);
-    let nodes =
-        [(&members, 1), (&members, 2), (&strangers, 3)].map(|(setup, id)| setup.start_node(id, Sum(0)));
-    let is_from_node =
-        |line: &Line, id: u64| line.spans.iter().any(|span| span.starts_with(&format!("node id={id} ")));
+    let nodes = [(&members, 1), (&members, 2), (&strangers, 3)]
+        .map(|(setup, id)| setup.start_node(id, Sum(0)));
+    let is_from_node = |line: &Line, id: u64| {
+        line.spans
+            .iter()
+            .any(|span| span.starts_with(&format!("node id={id} ")))
+    };
     // Returns the refused peer of each refusal that node `id` has logged.
     let refusals = |id| {
-        let info_lines =
-            capture.info_lines().into_iter().filter(|line| is_from_node(line, id)).map(|line| line.text);
-        let ends = info_lines.filter_map(|text| text.find(" belongs to the cluster").map(|end| (text, end)));
-        ends.map(|(text, end)| text[end - "node 1".len()..end].to_owned()).collect::<Vec<_>>()
+        let info_lines = capture
+            .info_lines()
+            .into_iter()
+            .filter(|line| is_from_node(line, id))
+            .map(|line| line.text);
+        let ends = info_lines
+            .filter_map(|text| text.find(" belongs to the cluster").map(|end| (text, end)));
+        ends.map(|(text, end)| text[end - "node 1".len()..end].to_owned())
+            .collect::<Vec<_>>()
     };
     let retries = |id| {
-        let calls = capture.lines().into_iter().filter(|line| line.text.contains("still refused"));
+        let calls = capture
+            .lines()
+            .into_iter()
+            .filter(|line| line.text.contains("still refused"));
         calls.filter(|line| is_from_node(line, id)).count()
     };
     let has_retried = |id| !refusals(id).is_empty() && retries(id) >= 3;
-    eventually("both members retry", async || has_retried(1) && has_retried(2)).await;
+    eventually("both members retry", async || {
+        has_retried(1) && has_retried(2)
+    })
+    .await;
     for id in [1, 2] {
         let (mut distinct, all) = (refusals(id), refusals(id).len());
         distinct.sort();
         distinct.dedup();
-        assert_eq!(distinct.len(), all, "a refusal is logged twice: {:?}", capture.info_lines());
+        assert_eq!(
+            distinct.len(),
+            all,
+            "a refusal is logged twice: {:?}",
+            capture.info_lines()
+        );
     }
-    let lines = capture.lines().into_iter().filter(|line| line.target.contains("transport_tcp"));
+    let lines = capture
+        .lines()
+        .into_iter()
+        .filter(|line| line.target.contains("transport_tcp"));
     let lines: Vec<Line> = lines.collect();
-    assert!(lines.iter().any(|line| line.level <= Level::INFO), "at least 1 line is logged: {lines:?}");
+    assert!(
+        lines.iter().any(|line| line.level <= Level::INFO),
+        "at least 1 line is logged: {lines:?}"
+    );
     for line in lines {
-        assert!((1..=3).any(|id| is_from_node(&line, id)), "the line does not name its node: {line:?}");
+        assert!(
+            (1..=3).any(|id| is_from_node(&line, id)),
+            "the line does not name its node: {line:?}"
+        );
     }
     drop(nodes);
 }
@@ -364,33 +475,51 @@ async fn client_without_leader_logs_reason() {
     use quorate::config::{ClientConfig, ClientListenerConfig};
 
     let (capture, _guard) = Capture::of_this_thread();
-    let [heartbeat, election_timeout_min, election_timeout_max, request_deadline] =
-        [10, 50, 100, 200].map(Duration::from_millis);
+    let [
+        heartbeat,
+        election_timeout_min,
+        election_timeout_max,
+        request_deadline,
+    ] = [10, 50, 100, 200].map(Duration::from_millis);
     let config = NodeConfig::default()
         .heartbeat(heartbeat)
         .election_timeout_min(election_timeout_min)
         .election_timeout_max(election_timeout_max)
         .request_deadline(request_deadline);
     let node = sums(2).config(config).start_node(1, Sum(0));
-    let port = ClientListenerConfig::default().open("127.0.0.1:0", node).await.unwrap();
+    let port = ClientListenerConfig::default()
+        .open("127.0.0.1:0", node)
+        .await
+        .unwrap();
     let client_config = ClientConfig::default().deadline(Duration::from_secs(1));
-    let client: Client<Sum> =
-        Client::with_config(Remote::members("sums", [(1_u64, port.local_addr().to_string())]), client_config);
+    let client: Client<Sum> = Client::with_config(
+        Remote::members("sums", [(1_u64, port.local_addr().to_string())]),
+        client_config,
+    );
     client.execute(&1).await.unwrap_err();
     let info_lines = capture.info_lines();
-    let reasons = info_lines
-        .iter()
-        .filter(|line| line.text.contains("has no leader: the cluster is not bootstrapped yet"));
+    let reasons = info_lines.iter().filter(|line| {
+        line.text
+            .contains("has no leader: the cluster is not bootstrapped yet")
+    });
     assert_eq!(reasons.count(), 1, "{info_lines:?}");
 }
 
 #[tokio::test]
 async fn new_log_without_named_engine_logs_default() {
     let (capture, _guard) = Capture::of_this_thread();
-    let line_count =
-        || capture.info_lines().iter().filter(|line| line.text.contains("no engine was named")).count();
+    let line_count = || {
+        capture
+            .info_lines()
+            .iter()
+            .filter(|line| line.text.contains("no engine was named"))
+            .count()
+    };
     let _named = lone_node("named", Sum(0)).start().unwrap();
     assert_eq!(line_count(), 0);
-    let _unnamed = lone_node("unnamed", Sum(0)).engine::<AutoEngine>().start().unwrap();
+    let _unnamed = lone_node("unnamed", Sum(0))
+        .engine::<AutoEngine>()
+        .start()
+        .unwrap();
     assert_eq!(line_count(), 1, "{:?}", capture.info_lines());
 }

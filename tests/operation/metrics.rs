@@ -20,19 +20,34 @@ use tokio::time::sleep;
 /// Returns the metric names in `docs/monitoring.md`: those that an exporter always has, and those that depend on the node's parts.
 fn documented() -> [BTreeSet<String>; 2] {
     let page = fs::read_to_string(tests::root().join("docs/monitoring.md")).unwrap();
-    let section = page.split("\n## ").find(|section| section.starts_with("Metrics\n")).unwrap();
+    let section = page
+        .split("\n## ")
+        .find(|section| section.starts_with("Metrics\n"))
+        .unwrap();
     let rows = section.lines().filter_map(|line| line.strip_prefix("| `"));
-    let (optional, required): (Vec<_>, Vec<_>) =
-        rows.filter(|row| !row.contains("(page only)")).partition(|row| row.contains("; only with "));
-    [required, optional]
-        .map(|rows| rows.iter().map(|row| row.split('`').next().unwrap().to_owned()).collect())
+    let (optional, required): (Vec<_>, Vec<_>) = rows
+        .filter(|row| !row.contains("(page only)"))
+        .partition(|row| row.contains("; only with "));
+    [required, optional].map(|rows| {
+        rows.iter()
+            .map(|row| row.split('`').next().unwrap().to_owned())
+            .collect()
+    })
 }
 
 /// Returns the sum of a counter over all nodes and labels.
 fn total(snapshotter: &Snapshotter, name: &str) -> u64 {
     let counted = snapshotter.snapshot().into_vec().into_iter();
     let of_that_name = counted.filter(|(key, ..)| key.key().name() == name);
-    of_that_name.map(|(.., value)| if let DebugValue::Counter(count) = value { count } else { 0 }).sum()
+    of_that_name
+        .map(|(.., value)| {
+            if let DebugValue::Counter(count) = value {
+                count
+            } else {
+                0
+            }
+        })
+        .sum()
 }
 
 #[tokio::test]
@@ -42,7 +57,9 @@ async fn reported_metrics_match_documentation() {
     let _recorder = set_default_local_recorder(&recorder);
     println!("engine {}", selected::name());
 
-    let [a, b, c] = ClusterSetup::<selected::Selected>::new("sums", 1..=3).start(Sum::default).into_nodes();
+    let [a, b, c] = ClusterSetup::<selected::Selected>::new("sums", 1..=3)
+        .start(Sum::default)
+        .into_nodes();
     for add in 1..=10 {
         a.propose(add).await.unwrap();
         b.read(|sum| sum.0).await.unwrap();
@@ -51,13 +68,22 @@ async fn reported_metrics_match_documentation() {
     a.health().await;
 
     let snapshot = snapshotter.snapshot().into_vec();
-    let names: BTreeSet<String> = snapshot.iter().map(|(key, ..)| key.key().name().to_owned()).collect();
+    let names: BTreeSet<String> = snapshot
+        .iter()
+        .map(|(key, ..)| key.key().name().to_owned())
+        .collect();
     let [required, optional] = documented();
     assert_eq!(&names - &optional, required);
     for (key, unit, description, _) in &snapshot {
         let has = |name| key.key().labels().any(|label| label.key() == name);
-        assert!(has("node") && has("cluster"), "{key:?} has the labels node and cluster");
-        assert!(unit.is_some() && description.is_some(), "{key:?} has a unit and a description");
+        assert!(
+            has("node") && has("cluster"),
+            "{key:?} has the labels node and cluster"
+        );
+        assert!(
+            unit.is_some() && description.is_some(),
+            "{key:?} has a unit and a description"
+        );
     }
     drop(snapshot);
 
@@ -65,9 +91,15 @@ async fn reported_metrics_match_documentation() {
     // A snapshot of the recorder resets all counters, so each check needs a new request.
     assert!(total(&snapshotter, "quorate_proposals_total") >= 1);
     a.propose(1).await.unwrap();
-    assert!(total(&snapshotter, "quorate_writes_total") >= 2, "a majority wrote the entry");
+    assert!(
+        total(&snapshotter, "quorate_writes_total") >= 2,
+        "a majority wrote the entry"
+    );
     a.propose(1).await.unwrap();
-    assert!(total(&snapshotter, "quorate_frames_received_total") >= 2, "members exchanged frames");
+    assert!(
+        total(&snapshotter, "quorate_frames_received_total") >= 2,
+        "members exchanged frames"
+    );
     b.read(|sum| sum.0).await.unwrap();
     assert!(total(&snapshotter, "quorate_reads_total") >= 1);
 
@@ -103,7 +135,10 @@ impl Recorder for RefreshRecorder {
 
     fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
         let refreshes = Arc::new(RefreshCount::default());
-        self.0.lock().unwrap().push((key.clone(), refreshes.clone()));
+        self.0
+            .lock()
+            .unwrap()
+            .push((key.clone(), refreshes.clone()));
         Counter::from_arc(refreshes)
     }
 
@@ -123,7 +158,10 @@ async fn idle_node_refreshes_every_counter() {
     let recorder = RefreshRecorder::default();
     let _recorder = set_default_local_recorder(&recorder);
     let node = lone_node("quiet", Sum::default()).clock(VirtualClock::begin());
-    let node = node.config(NodeConfig::default().apply_on(Some(ApplyOn::Inline))).start().unwrap();
+    let node = node
+        .config(NodeConfig::default().apply_on(Some(ApplyOn::Inline)))
+        .start()
+        .unwrap();
     for _ in 0..MINUTES {
         sleep(Duration::from_secs(61)).await;
         node.read(|_| ()).await.unwrap();
@@ -131,7 +169,10 @@ async fn idle_node_refreshes_every_counter() {
     let counters = recorder.0.lock().unwrap();
     assert!(counters.len() > 10, "there are {}", counters.len());
     for (key, refreshes) in &*counters {
-        assert!(refreshes.0.load(Relaxed) >= MINUTES, "{key:?} is not refreshed, so exporters would drop it");
+        assert!(
+            refreshes.0.load(Relaxed) >= MINUTES,
+            "{key:?} is not refreshed, so exporters would drop it"
+        );
     }
 }
 
@@ -139,13 +180,19 @@ async fn idle_node_refreshes_every_counter() {
 async fn hosted_groups_have_separate_series() {
     let recorder = DebuggingRecorder::new();
     let _recorder = set_default_local_recorder(&recorder);
-    let host = ClusterSetup::<selected::Selected>::new("shop", [1]).for_hosts().start_host(1);
-    let [seven, _eight] = [7, 8].map(|group| host.group(group, [1], Sum::default()).start().unwrap());
+    let host = ClusterSetup::<selected::Selected>::new("shop", [1])
+        .for_hosts()
+        .start_host(1);
+    let [seven, _eight] =
+        [7, 8].map(|group| host.group(group, [1], Sum::default()).start().unwrap());
     seven.propose(1).await.unwrap();
     let mut proposals = BTreeSet::new();
     for (key, .., value) in recorder.snapshotter().snapshot().into_vec() {
-        let group =
-            key.key().labels().find(|label| label.key() == "group").expect("every series names its group");
+        let group = key
+            .key()
+            .labels()
+            .find(|label| label.key() == "group")
+            .expect("every series names its group");
         if let ("quorate_proposals_total", DebugValue::Counter(count)) = (key.key().name(), value) {
             proposals.insert((group.value().to_owned(), count));
         }

@@ -27,7 +27,9 @@ impl Topology {
         let clock = VirtualClock::begin();
         let setup = ClusterSetup::<Selected>::new("links", 1..=size);
         let start = |id| {
-            let config = NodeConfig::default().apply_on(Some(ApplyOn::Inline)).seed(Some(id));
+            let config = NodeConfig::default()
+                .apply_on(Some(ApplyOn::Inline))
+                .seed(Some(id));
             setup
                 .builder(id, Sum(0))
                 .transport(links.transport(id))
@@ -96,12 +98,21 @@ async fn link_between_followers_down_keeps_all_members_serving() {
     assert_eq!(cluster.writable().await, [0, 1, 2]);
     for node in &cluster.nodes {
         let health = node.health().await;
-        assert_eq!((kinds(&health), health.failures_tolerated()), (vec![ProblemKind::BrokenLink], Some(0)));
+        assert_eq!(
+            (kinds(&health), health.failures_tolerated()),
+            (vec![ProblemKind::BrokenLink], Some(0))
+        );
         let age = health.checked_at.millis_since(health.problems[0].since);
-        assert!((27_000..=31_000).contains(&age), "the problem started with the cut: {age}");
+        assert!(
+            (27_000..=31_000).contains(&age),
+            "the problem started with the cut: {age}"
+        );
     }
     let health = cluster.nodes[0].health().await;
-    assert_eq!([0, 1, 2].map(|member| health.can_stop(cluster.nodes[member].id())), [false, true, true]);
+    assert_eq!(
+        [0, 1, 2].map(|member| health.can_stop(cluster.nodes[member].id())),
+        [false, true, true]
+    );
     cluster.assert_heals().await;
 }
 
@@ -110,12 +121,27 @@ async fn link_from_leader_to_follower_down_causes_no_election() {
     let cluster = Topology::start(3).await;
     let generation = cluster.nodes[0].status().generation;
     cluster.cut(|low, high| (low, high) == (0, 2));
-    assert_eq!(cluster.writable().await, if has_leader() { vec![0, 1] } else { vec![0, 1, 2] });
+    assert_eq!(
+        cluster.writable().await,
+        if has_leader() {
+            vec![0, 1]
+        } else {
+            vec![0, 1, 2]
+        }
+    );
     assert!(!has_leader() || cluster.nodes[0].status().generation == generation);
     for node in &cluster.nodes {
         let health = node.health().await;
-        assert!(kinds(&health).contains(&ProblemKind::BrokenLink), "{:?}", health.problems);
-        assert!(!kinds(&health).contains(&ProblemKind::MemberUnreachable), "{:?}", health.problems);
+        assert!(
+            kinds(&health).contains(&ProblemKind::BrokenLink),
+            "{:?}",
+            health.problems
+        );
+        assert!(
+            !kinds(&health).contains(&ProblemKind::MemberUnreachable),
+            "{:?}",
+            health.problems
+        );
     }
     cluster.assert_heals().await;
 }
@@ -125,7 +151,14 @@ async fn star_around_current_follower_elects_that_follower() {
     let cluster = Topology::start(5).await;
     sleep(SETTLING_TIME).await;
     cluster.cut(|low, high| low != 1 && high != 1);
-    assert_eq!(cluster.writable().await, if has_leader() { vec![0, 1, 2, 3, 4] } else { vec![1] });
+    assert_eq!(
+        cluster.writable().await,
+        if has_leader() {
+            vec![0, 1, 2, 3, 4]
+        } else {
+            vec![1]
+        }
+    );
     assert_eq!(cluster.nodes[1].known_leader(), Some(cluster.nodes[1].id()));
     cluster.assert_heals().await;
 }
@@ -144,11 +177,24 @@ async fn star_around_stale_follower_serves_or_says_why_not() {
     if selected::name().0 == "raft" {
         assert_eq!(writable, [0; 0]);
         let health = cluster.nodes[1].health().await;
-        let cause =
-            format!("majority is reachable only from node {}, whose log lacks entries", cluster.id(1));
-        assert!(health.problems[0].cause.contains(&cause), "{:?}", health.problems);
+        let cause = format!(
+            "majority is reachable only from node {}, whose log lacks entries",
+            cluster.id(1)
+        );
+        assert!(
+            health.problems[0].cause.contains(&cause),
+            "{:?}",
+            health.problems
+        );
     } else {
-        assert_eq!(writable, if has_leader() { vec![1, 2, 3, 4] } else { vec![1] });
+        assert_eq!(
+            writable,
+            if has_leader() {
+                vec![1, 2, 3, 4]
+            } else {
+                vec![1]
+            }
+        );
     }
     cluster.assert_heals().await;
 }
@@ -160,7 +206,10 @@ async fn leader_that_receives_nothing_is_replaced() {
     assert_eq!(cluster.writable().await, [1, 2]);
     for node in &cluster.nodes {
         let health = node.health().await;
-        let mut links = health.problems.iter().filter(|problem| problem.kind == ProblemKind::BrokenLink);
+        let mut links = health
+            .problems
+            .iter()
+            .filter(|problem| problem.kind == ProblemKind::BrokenLink);
         assert_eq!(
             links.next().and_then(|problem| problem.node),
             Some(cluster.nodes[0].id()),
@@ -190,8 +239,18 @@ async fn split_into_minorities_reports_no_voter_reaches_majority() {
         checks.push(node.health().await);
     }
     let health = Health::merge(checks).unwrap();
-    assert!(health.problems[0].cause.contains("no voter reaches a majority"), "{:?}", health.problems);
-    assert!(!kinds(&health).contains(&ProblemKind::MemberUnreachable), "{:?}", health.problems);
+    assert!(
+        health.problems[0]
+            .cause
+            .contains("no voter reaches a majority"),
+        "{:?}",
+        health.problems
+    );
+    assert!(
+        !kinds(&health).contains(&ProblemKind::MemberUnreachable),
+        "{:?}",
+        health.problems
+    );
     cluster.assert_heals().await;
 }
 
@@ -199,17 +258,26 @@ async fn split_into_minorities_reports_no_voter_reaches_majority() {
 #[tokio::test(start_paused = true)]
 async fn flexible_quorums_tolerate_failures_beyond_larger_quorum_only() {
     let (links, clock) = (Links::new(5), VirtualClock::begin());
-    let quorums =
-        quorate::config::MultiPaxosConfig::default().phase_1_quorum(Some(4)).phase_2_quorum(Some(2));
+    let quorums = quorate::config::MultiPaxosConfig::default()
+        .phase_1_quorum(Some(4))
+        .phase_2_quorum(Some(2));
     let setup = ClusterSetup::<quorate::MultiPaxos>::new("links", 1..=5)
         .config(NodeConfig::default().apply_on(Some(ApplyOn::Inline)))
         .transports(move |id| links.transport(id));
     let nodes = [1, 2, 3, 4, 5].map(|id| {
-        setup.builder(id, Sum(0)).engine_options(quorums.clone()).clock(clock.clone()).start().unwrap()
+        setup
+            .builder(id, Sum(0))
+            .engine_options(quorums.clone())
+            .clock(clock.clone())
+            .start()
+            .unwrap()
     });
     sleep(SETTLING_TIME).await;
     assert_eq!(nodes[0].health().await.failures_tolerated(), Some(1));
     nodes[4].shutdown().await;
     sleep(SETTLING_TIME).await;
-    assert!(!nodes[0].health().await.can_stop(nodes[1].id()), "3 voters could not elect a leader");
+    assert!(
+        !nodes[0].health().await.can_stop(nodes[1].id()),
+        "3 voters could not elect a leader"
+    );
 }

@@ -8,8 +8,15 @@ use tests::programs;
 /// Runs an example to completion, and returns its standard output.
 fn stdout_of(example: &str) -> String {
     let program = programs::example(example);
-    let output = Command::new(program).current_dir(tests::root()).output().expect("the example runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = Command::new(program)
+        .current_dir(tests::root())
+        .output()
+        .expect("the example runs");
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -50,13 +57,20 @@ fn key_value_with_killed_member_keeps_serving() {
     use tests::ports::free_ports;
     use tests::process::Process;
 
-    let (program, directory) =
-        (programs::example("key_value"), tempfile::tempdir().expect("a temporary directory"));
-    let [peers, endpoints] =
-        [(); 2].map(|()| free_ports::<3>().map(|port| format!("127.0.0.1:{port}")).join(","));
+    let (program, directory) = (
+        programs::example("key_value"),
+        tempfile::tempdir().expect("a temporary directory"),
+    );
+    let [peers, endpoints] = [(); 2].map(|()| {
+        free_ports::<3>()
+            .map(|port| format!("127.0.0.1:{port}"))
+            .join(",")
+    });
     let command = |arguments: &str| {
         let mut command = Command::new(&program);
-        command.args(["--endpoints", &endpoints]).args(arguments.split(' '));
+        command
+            .args(["--endpoints", &endpoints])
+            .args(arguments.split(' '));
         command
     };
     let member = |id: u64| {
@@ -67,21 +81,37 @@ fn key_value_with_killed_member_keeps_serving() {
     let run = |mut command: Command| {
         let output = command.output().expect("the example runs");
         let text = |bytes| String::from_utf8_lossy(bytes).trim_end().to_owned();
-        if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+        if output.status.success() {
+            Ok(text(&output.stdout))
+        } else {
+            Err(text(&output.stderr))
+        }
     };
     let request = |arguments: &str| run(command(arguments));
 
-    assert_eq!(run(member(4)), Err("error: there is no member 4; choose an ID from 1 to 3".into()));
+    assert_eq!(
+        run(member(4)),
+        Err("error: there is no member 4; choose an ID from 1 to 3".into())
+    );
 
     // The client retries until the members have started and can commit.
     let [first, _second, _third] = [1, 2, 3].map(|id| Process::start(&mut member(id)));
     assert_eq!(request("put color red"), Ok("OK".into()));
     assert_eq!(request("get color"), Ok("red".into()));
-    assert_eq!(request("compare-and-set color blue"), Err("error: not set: the value is \"red\"".into()));
-    assert_eq!(request("compare-and-set color blue --expected red"), Ok("OK".into()));
+    assert_eq!(
+        request("compare-and-set color blue"),
+        Err("error: not set: the value is \"red\"".into())
+    );
+    assert_eq!(
+        request("compare-and-set color blue --expected red"),
+        Ok("OK".into())
+    );
 
     drop(first); // SIGKILL
     assert_eq!(request("get color"), Ok("blue".into()));
     assert_eq!(request("delete color"), Ok("OK".into()));
-    assert_eq!(request("get color"), Err("error: the key \"color\" does not exist".into()));
+    assert_eq!(
+        request("get color"),
+        Err("error: the key \"color\" does not exist".into())
+    );
 }

@@ -12,13 +12,23 @@ fn cargo(package: &str, arguments: &[&str]) -> Output {
     let lock_file = File::create(Path::new(env!("CARGO_TARGET_TMPDIR")).join("fixtures.lock"))
         .expect("the lock file can be created");
     lock_file.lock().expect("the file can be locked");
-    fs::copy(tests::root().join("Cargo.lock"), directory.join("Cargo.lock"))
-        .expect("the lock file can be copied");
-    let target =
-        Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("the path is in the target directory");
+    fs::copy(
+        tests::root().join("Cargo.lock"),
+        directory.join("Cargo.lock"),
+    )
+    .expect("the lock file can be copied");
+    let target = Path::new(env!("CARGO_TARGET_TMPDIR"))
+        .parent()
+        .expect("the path is in the target directory");
     let mut command = Command::new(env!("CARGO"));
-    command.args(arguments).current_dir(directory).env("CARGO_TARGET_DIR", target);
-    command.env("CARGO_TERM_COLOR", "never").output().expect("cargo runs")
+    command
+        .args(arguments)
+        .current_dir(directory)
+        .env("CARGO_TARGET_DIR", target);
+    command
+        .env("CARGO_TERM_COLOR", "never")
+        .output()
+        .expect("cargo runs")
 }
 
 fn fixture(package: &str) -> PathBuf {
@@ -29,7 +39,11 @@ fn fixture(package: &str) -> PathBuf {
 #[ignore = "builds quorate again"]
 fn external_service_runs() {
     let output = cargo("service", &["run", "--quiet"]);
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    assert!(
+        output.status.success(),
+        "{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
     let expected = "\
 deposit: Balance(1000)
 transfer: Balance(300)
@@ -47,13 +61,30 @@ fn mistakes_produce_clear_compiler_messages() {
     for entry in fs::read_dir(fixture("mistakes").join("src/bin")).expect("the directory exists") {
         let path = entry.expect("a directory entry").path();
         let text = fs::read_to_string(&path).expect("source is UTF-8");
-        let expected: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("//! says: ")).collect();
-        assert!(!expected.is_empty(), "{} lists no expected compiler message", path.display());
+        let expected: Vec<&str> = text
+            .lines()
+            .filter_map(|line| line.strip_prefix("//! says: "))
+            .collect();
+        assert!(
+            !expected.is_empty(),
+            "{} lists no expected compiler message",
+            path.display()
+        );
 
-        let name = path.file_stem().expect("a file has a name").to_string_lossy();
+        let name = path
+            .file_stem()
+            .expect("a file has a name")
+            .to_string_lossy();
         let without_engine = text.contains("\n//! without the default features\n");
-        let features: &[&str] = if without_engine { &["--no-default-features"] } else { &[] };
-        let output = cargo("mistakes", &[&["build", "--quiet", "--bin", &name], features].concat());
+        let features: &[&str] = if without_engine {
+            &["--no-default-features"]
+        } else {
+            &[]
+        };
+        let output = cargo(
+            "mistakes",
+            &[&["build", "--quiet", "--bin", &name], features].concat(),
+        );
         let output_text = String::from_utf8_lossy(&output.stderr);
         assert!(!output.status.success(), "{name} compiles");
         for sentence in expected {
@@ -72,8 +103,15 @@ fn mistakes_produce_clear_compiler_messages() {
 #[ignore = "builds quorate again"]
 fn library_of_mistakes_compiles() {
     for features in [&[][..], &["--no-default-features"]] {
-        let output = cargo("mistakes", &[&["build", "--quiet", "--lib"], features].concat());
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let output = cargo(
+            "mistakes",
+            &[&["build", "--quiet", "--lib"], features].concat(),
+        );
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 }
 
@@ -82,8 +120,12 @@ fn library_of_mistakes_compiles() {
 #[ignore = "builds quorate again"]
 fn external_broken_storage_fails_with_promise_name() {
     let output = cargo("broken_storage", &["test", "--quiet", "--lib"]);
-    let output_text = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success(), "the broken storage passes:\n{output_text}");
+    let output_text =
+        String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success(),
+        "the broken storage passes:\n{output_text}"
+    );
     assert!(
         output_text.contains("LogStorage promise ") && output_text.contains("(Durable)"),
         "{output_text}"

@@ -23,13 +23,20 @@ fn advance_fourth<E: Engine>(trio: &mut Trio<E>, second: u64) -> (Vec<u8>, Vec<A
     let replica = trio.replica_mut(4);
     replica.advance(Time::ZERO + Duration::from_secs(second), LogTime::ZERO);
     let out = std::mem::take(replica.outputs());
-    (out.frames.iter().map(|sent| kind(&sent.frame)).collect(), out.actions)
+    (
+        out.frames.iter().map(|sent| kind(&sent.frame)).collect(),
+        out.actions,
+    )
 }
 
 fn receive_from_node_2<E: Engine>(trio: &mut Trio<E>, second: u64, kind: u8, contents: &[u8]) {
     let head = [&[kind][..], &2_u128.to_le_bytes(), contents].concat();
-    let frame = Frame { head: head.into(), body: Bytes::new() };
-    trio.replica_mut(4).receive(Time::ZERO + Duration::from_secs(second), NodeId(2), frame);
+    let frame = Frame {
+        head: head.into(),
+        body: Bytes::new(),
+    };
+    trio.replica_mut(4)
+        .receive(Time::ZERO + Duration::from_secs(second), NodeId(2), frame);
 }
 
 /// The new node first waits for the member's version, because a member of the first release cannot decode the address request. Such a
@@ -39,19 +46,43 @@ pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
     trio.start_fourth(false);
     advance_fourth(&mut trio, 1);
     let (address, calls, refusal) = ("two:7000".into(), true, None);
-    let two = PeerConnection { peer: NodeId(2), address, reach: ConnectionState::Open, calls, refusal };
-    trio.replica_mut(4).connections_changed(Time::ZERO + Duration::from_secs(2), &[two]);
+    let two = PeerConnection {
+        peer: NodeId(2),
+        address,
+        reach: ConnectionState::Open,
+        calls,
+        refusal,
+    };
+    trio.replica_mut(4)
+        .connections_changed(Time::ZERO + Duration::from_secs(2), &[two]);
     for second in [2, 10, 20] {
-        assert_eq!(advance_fourth(&mut trio, second).0, [VERSION], "{}: until the member responds", E::NAME);
+        assert_eq!(
+            advance_fourth(&mut trio, second).0,
+            [VERSION],
+            "{}: until the member responds",
+            E::NAME
+        );
     }
-    receive_from_node_2(&mut trio, 21, VERSION, &[b"version of node:", &[2][..], &[0; 16]].concat());
-    assert_eq!(advance_fourth(&mut trio, 21).0, [MEMBERS_WANTED], "{}", E::NAME);
+    receive_from_node_2(
+        &mut trio,
+        21,
+        VERSION,
+        &[b"version of node:", &[2][..], &[0; 16]].concat(),
+    );
+    assert_eq!(
+        advance_fourth(&mut trio, 21).0,
+        [MEMBERS_WANTED],
+        "{}",
+        E::NAME
+    );
 
     let addresses = [(1, "one:7000"), (2, "elsewhere:7000"), (4, "four:7000")];
     let members = Membership::of_voters([1, 2, 3, 4].map(NodeId)).unwrap();
     let members = addresses
         .into_iter()
-        .fold(members, |members, (node, address)| members.with_address(NodeId(node), address).unwrap());
+        .fold(members, |members, (node, address)| {
+            members.with_address(NodeId(node), address).unwrap()
+        });
     receive_from_node_2(&mut trio, 22, MEMBERS, &members.encode());
     let dialled = advance_fourth(&mut trio, 22).1;
     assert_eq!(
@@ -66,13 +97,15 @@ type Addresses = [&'static str; 3];
 /// Reports to all 3 nodes that they were started with the addresses `addresses`, and are connected to each other there.
 fn connect_at<E: Engine>(trio: &mut Trio<E>, addresses: Addresses) {
     for id in 1..=3 {
-        let others = (1..=3).filter(|other| *other != id).map(|other| PeerConnection {
-            peer: NodeId(other),
-            address: addresses[other as usize - 1].into(),
-            reach: ConnectionState::Open,
-            calls: true,
-            refusal: None,
-        });
+        let others = (1..=3)
+            .filter(|other| *other != id)
+            .map(|other| PeerConnection {
+                peer: NodeId(other),
+                address: addresses[other as usize - 1].into(),
+                reach: ConnectionState::Open,
+                calls: true,
+                refusal: None,
+            });
         let others: Vec<_> = others.collect();
         for other in &others {
             trio.report_unreachable(id, other.peer.0);
@@ -88,17 +121,32 @@ fn connect_at<E: Engine>(trio: &mut Trio<E>, addresses: Addresses) {
 fn logged_addresses<E: Engine>(trio: &mut Trio<E>) -> (Vec<String>, Option<Index>) {
     let written = |trio: &Trio<E>| {
         let entries = trio.disk(1).entries(Index(u64::MAX));
-        entries.filter(|entry| entry.kind == EntryKind::Membership).map(|entry| entry.index).last()
+        entries
+            .filter(|entry| entry.kind == EntryKind::Membership)
+            .map(|entry| entry.index)
+            .last()
     };
     trio.advance(Duration::from_secs(10));
     let last = written(trio);
     trio.advance(Duration::from_secs(40));
-    assert_eq!(written(trio), last, "{}: an idle cluster writes no membership entry", E::NAME);
+    assert_eq!(
+        written(trio),
+        last,
+        "{}: an idle cluster writes no membership entry",
+        E::NAME
+    );
     let contents = |id: u64| {
         let members = trio.replica(id).engine().membership();
-        (1..=3).map(|node| members.address(NodeId(node)).unwrap_or_default().to_owned()).collect::<Vec<_>>()
+        (1..=3)
+            .map(|node| members.address(NodeId(node)).unwrap_or_default().to_owned())
+            .collect::<Vec<_>>()
     };
-    assert_eq!((contents(2), contents(3)), (contents(1), contents(1)), "{}", E::NAME);
+    assert_eq!(
+        (contents(2), contents(3)),
+        (contents(1), contents(1)),
+        "{}",
+        E::NAME
+    );
     (contents(1), last)
 }
 
@@ -118,7 +166,12 @@ pub(crate) fn announced_address_change_is_not_reverted<E: Engine>() {
     assert_eq!(logged_addresses(&mut trio).0, ["", "", ""]);
     connect_at(&mut trio, FIRST);
     let (known, written) = logged_addresses(&mut trio);
-    assert_eq!(known, FIRST, "{}: the log has the configured addresses", E::NAME);
+    assert_eq!(
+        known,
+        FIRST,
+        "{}: the log has the configured addresses",
+        E::NAME
+    );
     connect_at(&mut trio, FIRST);
     assert_eq!(
         logged_addresses(&mut trio),
@@ -129,7 +182,13 @@ pub(crate) fn announced_address_change_is_not_reverted<E: Engine>() {
 
     let node = NodeId(2);
     for receiver in [1, 2, 3] {
-        trio.execute(receiver, AdminRequest::SetAddress { node, address: "new:7000".to_owned() });
+        trio.execute(
+            receiver,
+            AdminRequest::SetAddress {
+                node,
+                address: "new:7000".to_owned(),
+            },
+        );
     }
     for _ in 0..3 {
         assert_eq!(logged_addresses(&mut trio).0, ANNOUNCED, "{}", E::NAME);
@@ -140,12 +199,22 @@ pub(crate) fn announced_address_change_is_not_reverted<E: Engine>() {
         connect_at(&mut trio, FIRST);
     }
     let before = logged_addresses(&mut trio);
-    assert_eq!(before.0, ANNOUNCED, "{}: node 2 has restarted, but has not moved yet", E::NAME);
+    assert_eq!(
+        before.0,
+        ANNOUNCED,
+        "{}: node 2 has restarted, but has not moved yet",
+        E::NAME
+    );
     connect_at(&mut trio, ANNOUNCED);
     assert_eq!(logged_addresses(&mut trio).0, ANNOUNCED);
     // Node 2 has reached the announced address, so its later reports count as new moves.
     connect_at(&mut trio, FIRST);
-    assert_eq!(logged_addresses(&mut trio).0, FIRST, "{}: the move back needs no admin request", E::NAME);
+    assert_eq!(
+        logged_addresses(&mut trio).0,
+        FIRST,
+        "{}: the move back needs no admin request",
+        E::NAME
+    );
     // Nodes 1 and 2 swap addresses.
     connect_at(&mut trio, CHANGED);
     assert_eq!(logged_addresses(&mut trio).0, CHANGED, "{}", E::NAME);
@@ -158,7 +227,12 @@ pub(crate) fn addresses_are_not_logged_while_a_version_is_unknown<E: Engine>() {
     let addresses = ["one:7000", "two:7000", "three:7000"];
     trio.with_copies(VERSION, 0, |trio| {
         connect_at(trio, addresses);
-        assert_eq!(logged_addresses(trio), (vec![String::new(); 3], written), "{}", E::NAME);
+        assert_eq!(
+            logged_addresses(trio),
+            (vec![String::new(); 3], written),
+            "{}",
+            E::NAME
+        );
     });
     connect_at(&mut trio, addresses);
     assert_eq!(

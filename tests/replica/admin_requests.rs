@@ -15,7 +15,10 @@ const ADMIN_RESPONSE: u8 = 9;
 const RETRY_TIME: Duration = Duration::from_secs(3);
 
 fn add(node: u64) -> AdminRequest {
-    AdminRequest::AddLearner { node: NodeId(node), address: format!("there:{node}") }
+    AdminRequest::AddLearner {
+        node: NodeId(node),
+        address: format!("there:{node}"),
+    }
 }
 
 /// Submits `AddLearner` at the follower, and drops the resulting frame of `kind` to node `to`.
@@ -32,17 +35,32 @@ pub(crate) fn lost_admin_request_is_retried<E: Engine>() {
     let mut pair = ask_and_lose::<E>(1, ADMIN_REQUEST);
     pair.advance(RETRY_TIME);
     assert_eq!(pair.administered, [(1, Ok(()))]);
-    assert!(pair.members[FOLLOWER].engine().membership().contains(NodeId(4)));
+    assert!(
+        pair.members[FOLLOWER]
+            .engine()
+            .membership()
+            .contains(NodeId(4))
+    );
 }
 
 /// The change is applied but the response is lost. The leader resends the response, and does not repeat the change.
 pub(crate) fn lost_admin_response_is_resent<E: Engine>() {
     let mut pair = ask_and_lose::<E>(2, ADMIN_RESPONSE);
     let last = pair.members[LEADER].standing().last;
-    assert!(pair.members[LEADER].engine().membership().contains(NodeId(4)), "the change itself is made");
+    assert!(
+        pair.members[LEADER]
+            .engine()
+            .membership()
+            .contains(NodeId(4)),
+        "the change itself is made"
+    );
     pair.advance(RETRY_TIME);
     assert_eq!(pair.administered, [(1, Ok(()))]);
-    assert_eq!(pair.members[LEADER].standing().last, last, "nothing more went into the log");
+    assert_eq!(
+        pair.members[LEADER].standing().last,
+        last,
+        "nothing more went into the log"
+    );
 }
 
 /// A later request arrives although an earlier request was lost. The retry of the earlier request is not mistaken for a duplicate.
@@ -82,7 +100,10 @@ pub(crate) fn admin_request_on_partitioned_member_times_out_early<E: Engine>() {
     let [(1, Err(error @ Error::OutcomeUnknown { reason }))] = &pair.administered[..] else {
         panic!("{:?}", pair.administered);
     };
-    assert!(error.may_have_happened() && reason.contains("no leader to ask"), "{reason}");
+    assert!(
+        error.may_have_happened() && reason.contains("no leader to ask"),
+        "{reason}"
+    );
 }
 
 /// One of 3 members is down, and the operator removes another by mistake. The removal would leave the cluster without a quorum.
@@ -91,7 +112,11 @@ pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
         let mut trio = Trio::<E>::new(1000);
         trio.decide(1, 1);
         let leader = trio.leader_of(1);
-        let failed_node = if is_leader_gone { leader } else { leader % 3 + 1 };
+        let failed_node = if is_leader_gone {
+            leader
+        } else {
+            leader % 3 + 1
+        };
         let [remaining, other] = [failed_node % 3 + 1, (failed_node + 1) % 3 + 1];
         trio.connect(&[remaining, other]);
         trio.advance(Duration::from_secs(if is_leader_gone { 0 } else { 2 }));
@@ -103,9 +128,14 @@ pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
         let Some(Err(Error::Refused { reason })) = trio.last_administered() else {
             panic!("{}: {:?}", E::NAME, trio.last_administered());
         };
-        assert!(reason.contains(&format!("node {failed_node} does not answer")), "{reason}");
         assert!(
-            reason.contains(&format!("start node {failed_node} first, or remove it instead")),
+            reason.contains(&format!("node {failed_node} does not answer")),
+            "{reason}"
+        );
+        assert!(
+            reason.contains(&format!(
+                "start node {failed_node} first, or remove it instead"
+            )),
             "{reason}"
         );
         trio.decide(remaining, 2);
@@ -115,8 +145,18 @@ pub(crate) fn removal_of_voter_needed_for_quorum_is_refused<E: Engine>() {
         trio.connect(&[1, 2, 3]);
         trio.advance(Duration::from_secs(10));
         match trio.last_administered() {
-            Some(Ok(())) => assert!(!trio.replica(remaining).engine().membership().contains(NodeId(other))),
-            end => assert!(matches!(end, Some(Err(Error::OutcomeUnknown { .. }))), "{}: {end:?}", E::NAME),
+            Some(Ok(())) => assert!(
+                !trio
+                    .replica(remaining)
+                    .engine()
+                    .membership()
+                    .contains(NodeId(other))
+            ),
+            end => assert!(
+                matches!(end, Some(Err(Error::OutcomeUnknown { .. }))),
+                "{}: {end:?}",
+                E::NAME
+            ),
         }
     }
 }
@@ -142,7 +182,11 @@ pub(crate) fn removal_just_after_a_follower_failed_is_refused<E: Engine>() {
         trio.connect(&[leader, healthy]);
         trio.ask(if asks_leader { leader } else { healthy }, remove(healthy));
         trio.advance(RETRY_TIME);
-        assert!(refusal(&trio).contains(&format!("node {failed} does not answer")), "{}", refusal(&trio));
+        assert!(
+            refusal(&trio).contains(&format!("node {failed} does not answer")),
+            "{}",
+            refusal(&trio)
+        );
         trio.decide(leader, 2);
         trio.execute(leader, remove(failed));
     }
@@ -162,8 +206,16 @@ pub(crate) fn response_to_an_earlier_probe_confirms_no_quorum<E: Engine>() {
     trio.ask(leader, remove(healthy));
     trio.round();
     trio.advance(STEP);
-    assert!(trio.replica(leader).engine().membership().is_voter(NodeId(healthy)));
-    assert_eq!(trio.replica(leader).standing().last, trio.replica(leader).standing().commit);
+    assert!(
+        trio.replica(leader)
+            .engine()
+            .membership()
+            .is_voter(NodeId(healthy))
+    );
+    assert_eq!(
+        trio.replica(leader).standing().last,
+        trio.replica(leader).standing().commit
+    );
 }
 
 pub(crate) fn removal_with_lost_probes_succeeds_on_retry<E: Engine>() {
@@ -183,6 +235,10 @@ pub(crate) fn promotion_of_a_failed_learner_that_the_quorum_needs_is_refused<E: 
     trio.connect(&[leader, leader % 3 + 1]);
     trio.ask(leader, AdminRequest::Promote { node: NodeId(4) });
     trio.advance(Duration::from_secs(11));
-    assert!(refusal(&trio).contains("did not catch up"), "{}", refusal(&trio));
+    assert!(
+        refusal(&trio).contains("did not catch up"),
+        "{}",
+        refusal(&trio)
+    );
     trio.decide(leader, 2);
 }

@@ -23,10 +23,18 @@ fn stalled<E: Engine>(config: NodeConfig) -> (Trio<E>, u64) {
 
 pub(crate) fn apply_ahead_disabled_waits_for_local_disk<E: Engine>() {
     let (mut trio, at) = stalled::<E>(NodeConfig::default().apply_ahead_bytes_max(0));
-    assert!(!trio.is_answered(2) && !trio.applied(at).contains(&2), "{}", E::NAME);
+    assert!(
+        !trio.is_answered(2) && !trio.applied(at).contains(&2),
+        "{}",
+        E::NAME
+    );
     trio.resume_disks();
     trio.advance(MOMENT);
-    assert!(trio.is_answered(2), "{}: no response after the stall ended", E::NAME);
+    assert!(
+        trio.is_answered(2),
+        "{}: no response after the stall ended",
+        E::NAME
+    );
 }
 
 pub(crate) fn apply_ahead_with_stalled_disk_responds<E: Engine>() {
@@ -38,8 +46,18 @@ pub(crate) fn apply_ahead_with_stalled_disk_responds<E: Engine>() {
     trio.start(at, disk);
     trio.decide(at, 3);
     // Ignore the entry in which the members agree on a version.
-    let numbers: Vec<u8> = trio.applied(at).iter().copied().filter(|command| *command < 4).collect();
-    assert!(numbers.ends_with(&[1, 2, 3]), "{}: {:?}", E::NAME, trio.applied(at));
+    let numbers: Vec<u8> = trio
+        .applied(at)
+        .iter()
+        .copied()
+        .filter(|command| *command < 4)
+        .collect();
+    assert!(
+        numbers.ends_with(&[1, 2, 3]),
+        "{}: {:?}",
+        E::NAME,
+        trio.applied(at)
+    );
 }
 
 /// At each snapshot, [`Trio`] checks that the durable log contains the snapshot's last entry.
@@ -48,7 +66,11 @@ pub(crate) fn snapshot_with_apply_ahead_waits_for_disk<E: Engine>() {
     assert!(trio.is_answered(2), "{}", E::NAME);
     trio.propose(at, 3);
     trio.advance(MOMENT);
-    assert!(!trio.is_answered(3), "{}: a snapshot is due, and waits for the disk", E::NAME);
+    assert!(
+        !trio.is_answered(3),
+        "{}: a snapshot is due, and waits for the disk",
+        E::NAME
+    );
     trio.resume_disks();
     trio.advance(MOMENT);
     assert!(trio.is_answered(3), "{}", E::NAME);

@@ -20,7 +20,10 @@ const FORWARD: u8 = 2;
 /// The node stopped after it stored a snapshot from the leader, and before its log recorded the snapshot.
 pub(crate) fn snapshot_newer_than_log_is_installed_at_start<E: Engine>() {
     let replica = member::<E>(2, 3, Some(mark(100)), Time::ZERO);
-    assert_eq!((replica.applied_index(), replica.standing().commit), (Index(100), Index(100)));
+    assert_eq!(
+        (replica.applied_index(), replica.standing().commit),
+        (Index(100), Index(100))
+    );
 }
 
 /// The state machine was restored from a newer snapshot than the engine knows, and reports that first.
@@ -37,7 +40,10 @@ pub(crate) fn response_to_earlier_incarnation_confirms_no_read<E: Engine>() {
     pair.members[FOLLOWER].read(pair.now, 7);
     let before = pair.members[LEADER].standing().commit;
     let late = pair.hold_back(|pair| pair.run(8), NodeId(2), READ_RESPONSE);
-    let late = late.into_iter().next().expect("the leader answers the read");
+    let late = late
+        .into_iter()
+        .next()
+        .expect("the leader answers the read");
 
     pair.start(2, pair.disk(2).clone());
     pair.run(4);
@@ -50,8 +56,13 @@ pub(crate) fn response_to_earlier_incarnation_confirms_no_read<E: Engine>() {
     let current_response = pair.hold_back(|pair| pair.run(8), NodeId(2), READ_RESPONSE);
     pair.arrive(1, 2, late);
     pair.run(1);
-    assert!(pair.reads.is_empty(), "answered, though {commit} was committed before it was asked");
-    current_response.into_iter().for_each(|frame| pair.arrive(1, 2, frame));
+    assert!(
+        pair.reads.is_empty(),
+        "answered, though {commit} was committed before it was asked"
+    );
+    current_response
+        .into_iter()
+        .for_each(|frame| pair.arrive(1, 2, frame));
     let committed = pair.members[FOLLOWER].standing().commit;
     pair.members[FOLLOWER].applied(committed);
     pair.run(8);
@@ -68,18 +79,30 @@ pub(crate) fn received_entries_are_written_without_copy<E: Engine>() {
         let frames = pair.hold_back(|pair| pair.run(1), NodeId(2), ENGINE_MESSAGE);
         let (entries, others): (Vec<_>, Vec<_>) =
             frames.into_iter().partition(|frame| !frame.body.is_empty());
-        others.into_iter().for_each(|frame| pair.arrive(1, 2, frame));
+        others
+            .into_iter()
+            .for_each(|frame| pair.arrive(1, 2, frame));
         entries.into_iter().next()
     });
     let frame = entries.expect("entries are on their way");
     let frame_body = frame.body.clone();
     pair.members[FOLLOWER].receive(pair.now, NodeId(1), frame);
     pair.members[FOLLOWER].advance(pair.now, LogTime::ZERO);
-    let (_, batch) = pair.members[FOLLOWER].outputs().write.take().expect("the entries are written");
+    let (_, batch) = pair.members[FOLLOWER]
+        .outputs()
+        .write
+        .take()
+        .expect("the entries are written");
     let bodies: Vec<_> = batch
         .ops()
         .iter()
-        .filter_map(|op| if let Op::Put(entry) = op { Some(&entry.body) } else { None })
+        .filter_map(|op| {
+            if let Op::Put(entry) = op {
+                Some(&entry.body)
+            } else {
+                None
+            }
+        })
         .collect();
     assert!(bodies.iter().any(|body| body.len() > 1 << 10));
     for body in bodies {
@@ -99,10 +122,17 @@ pub(crate) fn refused_proposal_is_retried_with_backoff<E: Engine>() {
         pair.advance(Duration::from_millis(20));
     }
     pair.connect(&[1, 2]);
-    assert_eq!(pair.members[FOLLOWER].standing().leader, Some(NodeId(1)), "the follower does not know yet");
+    assert_eq!(
+        pair.members[FOLLOWER].standing().leader,
+        Some(NodeId(1)),
+        "the follower does not know yet"
+    );
     pair.propose(2, 1);
     let forwards = pair.with_copies(FORWARD, 1, |pair| pair.run(200));
-    assert!((1..=2).contains(&forwards), "forwarded {forwards} times at one moment");
+    assert!(
+        (1..=2).contains(&forwards),
+        "forwarded {forwards} times at one moment"
+    );
 }
 
 /// The read index is known, but the state machine never reaches it.
@@ -115,7 +145,11 @@ pub(crate) fn read_with_hung_state_machine_times_out<E: Engine>() {
     for _ in 0..60 {
         pair.advance(Duration::from_millis(100));
     }
-    assert!(matches!(pair.failed_reads[..], [(9, Error::Lagging { .. })]), "{:?}", pair.failed_reads);
+    assert!(
+        matches!(pair.failed_reads[..], [(9, Error::Lagging { .. })]),
+        "{:?}",
+        pair.failed_reads
+    );
 }
 
 /// The proposal reaches the replica after its deadline.
@@ -125,7 +159,11 @@ pub(crate) fn expired_proposal_is_not_appended<E: Engine>() {
     pair.advance(Duration::from_secs(6));
     pair.members[LEADER].propose(proposed_at, Bytes::from_static(b"w"), 1);
     pair.run(8);
-    assert!(matches!(pair.failed[..], [(1, Error::NoLeader { .. })]), "{:?}", pair.failed);
+    assert!(
+        matches!(pair.failed[..], [(1, Error::NoLeader { .. })]),
+        "{:?}",
+        pair.failed
+    );
     assert_eq!(pair.members[LEADER].standing().last, before);
 }
 
@@ -163,9 +201,16 @@ pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
     pair.propose(1, 2);
     pair.propose(2, 3);
     pair.hold_back(|pair| pair.run(8), NodeId(2), ENGINE_MESSAGE);
-    assert_eq!(pair.failed, [(2, Error::StorageFull), (3, Error::StorageFull)]);
+    assert_eq!(
+        pair.failed,
+        [(2, Error::StorageFull), (3, Error::StorageFull)]
+    );
     assert!(!Error::StorageFull.may_have_happened());
-    assert_eq!(pair.members[LEADER].standing().last, before, "nothing new is in the log");
+    assert_eq!(
+        pair.members[LEADER].standing().last,
+        before,
+        "nothing new is in the log"
+    );
     assert!(pair.members[LEADER].stopped().is_none());
     pair.members[LEADER].set_room(DiskSpace::Ample);
     // The leader proposes nothing until the leadership transfer times out.
@@ -173,8 +218,16 @@ pub(crate) fn leader_with_full_disk_refuses_all_proposals<E: Engine>() {
     let resumed = pair.members[LEADER].standing().last;
     pair.propose(2, 4);
     pair.run(8);
-    assert_eq!((pair.failed.len(), pair.members[LEADER].standing().last), (2, resumed.next()));
-    assert!(pair.members[LEADER].notes().iter().any(|note| note.contains("has room again")));
+    assert_eq!(
+        (pair.failed.len(), pair.members[LEADER].standing().last),
+        (2, resumed.next())
+    );
+    assert!(
+        pair.members[LEADER]
+            .notes()
+            .iter()
+            .any(|note| note.contains("has room again"))
+    );
 }
 
 /// A member with free space becomes leader, and appends its own pending proposal.
@@ -198,8 +251,12 @@ pub(crate) fn leader_with_full_disk_transfers_leadership<E: Engine>() {
 /// While the leader defers the commit notice, the commit index goes with the next entry. Afterwards it goes in its own message.
 pub(crate) fn deferred_commit_index_is_piggybacked_or_flushed<E: Engine>() {
     let mut pair = Trio::<E>::pair();
-    let commits =
-        |pair: &Trio<E>| (pair.members[LEADER].standing().commit, pair.members[FOLLOWER].standing().commit);
+    let commits = |pair: &Trio<E>| {
+        (
+            pair.members[LEADER].standing().commit,
+            pair.members[FOLLOWER].standing().commit,
+        )
+    };
     pair.run(8);
     let (before, follower_commit) = commits(&pair);
     assert_eq!(before, follower_commit);

@@ -50,7 +50,12 @@ fn replay_logs<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<Se
             };
             applier.apply(entry, opened).unwrap();
         }
-        applier.machine().0.get(&command).copied().unwrap_or_default()
+        applier
+            .machine()
+            .0
+            .get(&command)
+            .copied()
+            .unwrap_or_default()
     });
     (counts, session)
 }
@@ -59,7 +64,14 @@ fn replay_logs<E: Engine>(trio: &Trio<E>, command: u8) -> ([usize; 3], Option<Se
 fn with_leader<E: Engine>() -> (Trio<E>, u64, u64, SessionId) {
     let (mut trio, leader) = Trio::<E>::with_leader();
     assert_eq!(trio.replica(leader).standing().role, Role::Leader);
-    trio.propose_in_session(leader, SessionOp::Open { idle_max_ms: 3_600_000 }, 0, 2);
+    trio.propose_in_session(
+        leader,
+        SessionOp::Open {
+            idle_max_ms: 3_600_000,
+        },
+        0,
+        2,
+    );
     trio.advance(Duration::from_secs(1));
     let session = replay_logs(&trio, 1).1.expect("a session is open");
     (trio, leader, leader % 3 + 1, session)
@@ -71,28 +83,56 @@ pub(crate) fn duplicated_forward_is_applied_once<E: Engine>() {
         trio.propose(follower, 7);
         trio.advance(LONG);
     });
-    assert!(repeated > 0 && trio.is_answered(7), "{}: {:?}", E::NAME, trio.failure(7));
+    assert!(
+        repeated > 0 && trio.is_answered(7),
+        "{}: {:?}",
+        E::NAME,
+        trio.failure(7)
+    );
     assert_eq!(replay_logs(&trio, 7).0, [1; 3], "{}", E::NAME);
 }
 
 /// Asserts that command 7 ended with an unknown outcome, and that retries with the same sequence number on 2 nodes apply it once.
-fn assert_retry_applies_once<E: Engine>(mut trio: Trio<E>, follower: u64, op: SessionOp, before: usize) {
+fn assert_retry_applies_once<E: Engine>(
+    mut trio: Trio<E>,
+    follower: u64,
+    op: SessionOp,
+    before: usize,
+) {
     let ended = trio.failure(7);
-    assert!(matches!(ended, Some(Error::OutcomeUnknown { .. })), "{}: {ended:?}", E::NAME);
+    assert!(
+        matches!(ended, Some(Error::OutcomeUnknown { .. })),
+        "{}: {ended:?}",
+        E::NAME
+    );
     trio.connect(&[1, 2, 3]);
     trio.advance(LONG);
-    assert_eq!(replay_logs(&trio, 7).0, [before; 3], "{}: the node does not retry on its own", E::NAME);
+    assert_eq!(
+        replay_logs(&trio, 7).0,
+        [before; 3],
+        "{}: the node does not retry on its own",
+        E::NAME
+    );
     for (id, ticket) in [(follower, 8), (follower % 3 + 1, 9)] {
         trio.propose_in_session(id, op, 7, ticket);
         trio.advance(LONG);
-        assert!(trio.is_answered(ticket), "{}: {:?}", E::NAME, trio.failure(ticket));
+        assert!(
+            trio.is_answered(ticket),
+            "{}: {:?}",
+            E::NAME,
+            trio.failure(ticket)
+        );
     }
     assert_eq!(replay_logs(&trio, 7).0, [1; 3], "{}", E::NAME);
 }
 
 pub(crate) fn lost_forward_after_retry_is_applied_once<E: Engine>() {
     let (mut trio, _, follower, session) = with_leader::<E>();
-    let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
+    let op = SessionOp::Command {
+        session,
+        sequence: 1,
+        acknowledged: 1,
+    };
     let lost = trio.with_copies(FORWARD, 0, |trio| {
         trio.propose_in_session(follower, op, 7, 7);
         trio.advance(LONG);
@@ -104,7 +144,11 @@ pub(crate) fn lost_forward_after_retry_is_applied_once<E: Engine>() {
 /// The other members commit the command, and the follower receives no messages.
 pub(crate) fn forward_with_lost_response_is_applied_once<E: Engine>() {
     let (mut trio, _, follower, session) = with_leader::<E>();
-    let op = SessionOp::Command { session, sequence: 1, acknowledged: 1 };
+    let op = SessionOp::Command {
+        session,
+        sequence: 1,
+        acknowledged: 1,
+    };
     trio.drop_incoming(follower);
     trio.propose_in_session(follower, op, 7, 7);
     trio.advance(LONG);
@@ -131,8 +175,18 @@ pub(crate) fn refused_forward_is_applied_at_most_once<E: Engine>() {
         });
         assert!(refusals > 0, "{}: nothing was refused", E::NAME);
         let count = usize::from(trio.is_answered(7));
-        assert_eq!(replay_logs(&trio, 7).0, [count; 3], "{}: {:?}", E::NAME, trio.failure(7));
-        assert!(count == 1 || trio.failure(7).is_some(), "{}: the client got no answer", E::NAME);
+        assert_eq!(
+            replay_logs(&trio, 7).0,
+            [count; 3],
+            "{}: {:?}",
+            E::NAME,
+            trio.failure(7)
+        );
+        assert!(
+            count == 1 || trio.failure(7).is_some(),
+            "{}: the client got no answer",
+            E::NAME
+        );
     }
 }
 
@@ -153,7 +207,12 @@ pub(crate) fn unsent_proposal_without_leader_fails_without_effect<E: Engine>() {
     trio.report_unreachable(follower, leader);
     trio.propose(follower, 7);
     trio.advance(LONG);
-    assert!(matches!(trio.failure(7), Some(Error::NoLeader { .. })), "{}: {:?}", E::NAME, trio.failure(7));
+    assert!(
+        matches!(trio.failure(7), Some(Error::NoLeader { .. })),
+        "{}: {:?}",
+        E::NAME,
+        trio.failure(7)
+    );
 }
 
 /// Not every transport reports that a connection is back.
@@ -173,7 +232,12 @@ pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
         let commands = 10..150;
         for command in commands.clone() {
             if command == 30 {
-                trio.ask(leader, AdminRequest::Remove { node: NodeId(removed) });
+                trio.ask(
+                    leader,
+                    AdminRequest::Remove {
+                        node: NodeId(removed),
+                    },
+                );
             }
             trio.propose(removed, command);
             trio.round();
@@ -184,9 +248,18 @@ pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
         trio.advance(Duration::from_secs(1));
         let ended = |command: u8| match trio.failure(command) {
             None => trio.is_answered(command),
-            Some(error) => matches!(error, Error::NoLeader { removed: Some(_), .. }),
+            Some(error) => matches!(
+                error,
+                Error::NoLeader {
+                    removed: Some(_),
+                    ..
+                }
+            ),
         };
-        let others: Vec<_> = commands.filter(|it| !ended(*it)).map(|it| (it, trio.failure(it))).collect();
+        let others: Vec<_> = commands
+            .filter(|it| !ended(*it))
+            .map(|it| (it, trio.failure(it)))
+            .collect();
         assert!(others.is_empty(), "{}, leads: {leads}: {others:?}", E::NAME);
         assert_eq!(trio.last_administered(), Some(&Ok(())));
     }
@@ -196,23 +269,48 @@ pub(crate) fn writes_during_removal_end_with_known_outcome<E: Engine>() {
 pub(crate) fn write_after_leader_removal_completes_within_two_election_timeouts<E: Engine>() {
     let (mut trio, leader, follower, _) = with_leader::<E>();
     let deadline = trio.now + 2 * NodeConfig::default().election_timeout_max;
-    trio.ask(leader, AdminRequest::Remove { node: NodeId(leader) });
+    trio.ask(
+        leader,
+        AdminRequest::Remove {
+            node: NodeId(leader),
+        },
+    );
     trio.advance_until(|trio| trio.last_administered().is_some());
     assert_eq!(trio.last_administered(), Some(&Ok(())), "{}", E::NAME);
     trio.propose(follower, 7);
     trio.advance_until(|trio| trio.is_answered(7));
-    assert!(trio.now < deadline, "{}: acknowledged at {:?}, after {deadline:?}", E::NAME, trio.now);
+    assert!(
+        trio.now < deadline,
+        "{}: acknowledged at {:?}, after {deadline:?}",
+        E::NAME,
+        trio.now
+    );
 }
 
 /// The member has not learned of its removal, and still forwards to the leader.
 pub(crate) fn forward_from_removed_member_is_refused<E: Engine>() {
     let (mut trio, leader, follower, _) = with_leader::<E>();
     trio.drop_incoming(follower);
-    trio.ask(leader, AdminRequest::Remove { node: NodeId(follower) });
-    while trio.replica(leader).engine().membership().contains(NodeId(follower)) {
+    trio.ask(
+        leader,
+        AdminRequest::Remove {
+            node: NodeId(follower),
+        },
+    );
+    while trio
+        .replica(leader)
+        .engine()
+        .membership()
+        .contains(NodeId(follower))
+    {
         trio.advance(STEP);
     }
-    assert_eq!(trio.leader_of(follower), leader, "{}: the follower does not know of its removal", E::NAME);
+    assert_eq!(
+        trio.leader_of(follower),
+        leader,
+        "{}: the follower does not know of its removal",
+        E::NAME
+    );
     let refused = trio.with_copies(FORWARD_REFUSED, 1, |trio| {
         trio.propose(follower, 7);
         trio.advance(Duration::from_secs(1));
@@ -225,7 +323,13 @@ pub(crate) fn forward_from_removed_member_is_refused<E: Engine>() {
 pub(crate) fn proposal_that_overtakes_the_handshake_is_retried<E: Engine>() {
     let (mut trio, leader) = Trio::<E>::with_leader();
     trio.start_fourth(false);
-    trio.ask(leader, AdminRequest::AddLearner { node: NodeId(4), address: "there:4".to_owned() });
+    trio.ask(
+        leader,
+        AdminRequest::AddLearner {
+            node: NodeId(4),
+            address: "there:4".to_owned(),
+        },
+    );
     for _ in 0..1000 {
         if trio.replica(4).cluster_id().is_some() {
             break;

@@ -18,7 +18,10 @@ pub(crate) fn follower_with_full_disk_refuses_entries_and_keeps_following<E: Eng
     pair.propose(1, 2);
     pair.advance(Duration::from_secs(5));
     let status = pair.members[FOLLOWER].standing();
-    assert_eq!((status.role, status.leader, status.last), (Role::Follower, Some(NodeId(1)), before));
+    assert_eq!(
+        (status.role, status.leader, status.last),
+        (Role::Follower, Some(NodeId(1)), before)
+    );
     assert_eq!(pair.members[LEADER].standing().last, before.next());
     pair.members[FOLLOWER].set_room(DiskSpace::Scarce);
     pair.advance(Duration::from_secs(1));
@@ -38,7 +41,11 @@ pub(crate) fn member_with_full_disk_does_not_block_elections<E: Engine>() {
     }
     for command in 3..10 {
         let leader = trio.leader_of(full);
-        assert!(leader != 0 && leader != full, "{}: node {full} follows {leader}", E::NAME);
+        assert!(
+            leader != 0 && leader != full,
+            "{}: node {full} follows {leader}",
+            E::NAME
+        );
         trio.connect(&[full, 6 - full - leader]);
         trio.advance(Duration::from_secs(5));
         trio.connect(&[1, 2, 3]);

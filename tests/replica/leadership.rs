@@ -13,11 +13,17 @@ pub(crate) fn stopping_leader_transfers_leadership<E: Engine>() {
     let mut pair = Trio::<E>::pair();
     let generation = pair.members[LEADER].standing().generation;
     pair.members[LEADER].hand_over(pair.now);
-    assert!(!pair.members[LEADER].is_quiet(), "the leader waits for its successor");
+    assert!(
+        !pair.members[LEADER].is_quiet(),
+        "the leader waits for its successor"
+    );
     pair.run(20);
     assert_eq!(pair.members[FOLLOWER].standing().role, Role::Leader);
     assert!(pair.members[LEADER].is_quiet());
-    assert_eq!(pair.members[LEADER].why_leadership_ended(pair.now, generation), "it transferred leadership");
+    assert_eq!(
+        pair.members[LEADER].why_leadership_ended(pair.now, generation),
+        "it transferred leadership"
+    );
 }
 
 /// No proposal waits for a heartbeat, on any member and in any phase of the transfer.
@@ -30,9 +36,15 @@ pub(crate) fn leadership_transfer_delays_writes_by_few_round_trips<E: Engine>() 
         trio.ask(leader, AdminRequest::Transfer { to: None });
         (1..=3).for_each(|id| trio.propose(id, 20 + id as u8));
         trio.advance(Duration::from_millis(80));
-        let waiting: Vec<u8> =
-            [11, 12, 13, 21, 22, 23].into_iter().filter(|it| !trio.is_answered(*it)).collect();
-        assert!(waiting.is_empty(), "{}, after {rounds} rounds: {waiting:?}", E::NAME);
+        let waiting: Vec<u8> = [11, 12, 13, 21, 22, 23]
+            .into_iter()
+            .filter(|it| !trio.is_answered(*it))
+            .collect();
+        assert!(
+            waiting.is_empty(),
+            "{}, after {rounds} rounds: {waiting:?}",
+            E::NAME
+        );
         assert_ne!(trio.leader_of(1), leader);
     }
 }
@@ -43,12 +55,14 @@ fn step_down_cause<E: Engine>(inject_fault: impl FnOnce(&mut Trio<E>, u64)) -> &
     let generation = trio.replica(leader).standing().generation;
     inject_fault(&mut trio, leader);
     trio.advance_until(|trio| trio.replica(leader).standing().role != Role::Leader);
-    trio.replica(leader).why_leadership_ended(trio.now, generation)
+    trio.replica(leader)
+        .why_leadership_ended(trio.now, generation)
 }
 
 pub(crate) fn leader_stepping_down_reports_disk_or_quorum<E: Engine>() {
     // Only the 2 followers stay connected.
-    let isolate = |trio: &mut Trio<E>, leader: u64| trio.connect(&[leader % 3 + 1, (leader + 1) % 3 + 1]);
+    let isolate =
+        |trio: &mut Trio<E>, leader: u64| trio.connect(&[leader % 3 + 1, (leader + 1) % 3 + 1]);
     assert_eq!(step_down_cause(isolate), "it lost contact with a quorum");
     let stall_disk = |trio: &mut Trio<E>, leader: u64| {
         trio.stall(leader);

@@ -20,7 +20,11 @@ fn with_write_in_flight() -> (Trio<Raft>, u64, [u64; 2]) {
     trio.propose(leader, 2);
     (0..8).for_each(|_| trio.round());
     let entry = trio.replica(leader).standing().last;
-    assert!(followers.iter().all(|id| trio.replica(*id).standing().last == entry));
+    assert!(
+        followers
+            .iter()
+            .all(|id| trio.replica(*id).standing().last == entry)
+    );
     (trio, leader, followers)
 }
 
@@ -34,7 +38,10 @@ fn pending_acknowledgement_is_dropped_in_new_term() {
     let term = round(&trio);
     trio.advance_until(|trio| round(trio) > term);
     let receivers = trio.end_stall();
-    assert!(!receivers.contains(&leader), "the follower acknowledges to the leader of an old term");
+    assert!(
+        !receivers.contains(&leader),
+        "the follower acknowledges to the leader of an old term"
+    );
 }
 
 /// Within the same term, the acknowledgement is sent once the write is durable.
@@ -42,7 +49,10 @@ fn pending_acknowledgement_is_dropped_in_new_term() {
 fn pending_acknowledgement_is_sent_once_durable() {
     let (mut trio, leader, _) = with_write_in_flight();
     let receivers = trio.end_stall();
-    assert!(receivers.contains(&leader), "the leader gets the acknowledgement: {receivers:?}");
+    assert!(
+        receivers.contains(&leader),
+        "the leader gets the acknowledgement: {receivers:?}"
+    );
 }
 
 /// A partitioned leader keeps appending entries. The next leader's log replaces them, and they are freed from the cache.
@@ -56,7 +66,11 @@ fn truncated_entries_leave_cache() {
         (0..8).for_each(|_| trio.round());
     }
     assert!(trio.replica(leader).cached_bytes() > 512 << 10);
-    trio.advance_until(|trio| followers.iter().any(|id| trio.replica(*id).standing().role == Role::Leader));
+    trio.advance_until(|trio| {
+        followers
+            .iter()
+            .any(|id| trio.replica(*id).standing().role == Role::Leader)
+    });
     // Wait for the request timeout. Until then a replaced command would be proposed again.
     trio.advance(Duration::from_secs(6));
     trio.connect(&[1, 2, 3]);
@@ -65,5 +79,8 @@ fn truncated_entries_leave_cache() {
         one.generation == two.generation && one.last == two.last && one.commit == two.commit
     });
     let cached = trio.replica(leader).cached_bytes();
-    assert!(cached < 64 << 10, "{cached} bytes are cached of a log of no-ops");
+    assert!(
+        cached < 64 << 10,
+        "{cached} bytes are cached of a log of no-ops"
+    );
 }

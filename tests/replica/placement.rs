@@ -82,7 +82,10 @@ pub(crate) fn failed_transfer_is_retried_with_growing_backoff<E: Engine>() {
             }
         }
     }
-    let gaps: Vec<_> = attempts.windows(2).map(|two| two[1].since(two[0]).as_secs() / 2 * 2).collect();
+    let gaps: Vec<_> = attempts
+        .windows(2)
+        .map(|two| two[1].since(two[0]).as_secs() / 2 * 2)
+        .collect();
     assert_eq!((gaps, trio.leader_of(leader)), (vec![10, 20], leader));
 }
 
@@ -92,19 +95,46 @@ pub(crate) fn leader_of_earlier_version_gets_no_report<E: Engine>() {
     trio.recorded = Some(Vec::new());
     trio.with_copies(HANDSHAKE, 0, |trio| {
         let store = trio.disk(leader).id.0.to_le_bytes();
-        let mut version = [&[HANDSHAKE][..], &store, b"version of node:", &[2, 1], &[0; 15]].concat();
+        let mut version = [
+            &[HANDSHAKE][..],
+            &store,
+            b"version of node:",
+            &[2, 1],
+            &[0; 15],
+        ]
+        .concat();
         let deliver = |trio: &mut Trio<E>, version: &[u8]| {
-            let (now, frame) = (trio.now, Frame { head: version.to_vec().into(), body: Vec::new().into() });
-            let event = TransportEvent::Frame { from: NodeId(leader), frame };
-            trio.replica_mut(preferred).arrival(now, LogTime::ZERO, event);
+            let (now, frame) = (
+                trio.now,
+                Frame {
+                    head: version.to_vec().into(),
+                    body: Vec::new().into(),
+                },
+            );
+            let event = TransportEvent::Frame {
+                from: NodeId(leader),
+                frame,
+            };
+            trio.replica_mut(preferred)
+                .arrival(now, LogTime::ZERO, event);
         };
         trio.advance(3 * SECOND);
         deliver(trio, &version);
         trio.advance(3 * SECOND);
-        assert!(trio.recorded.iter().flatten().all(|(.., frame)| kind(frame) != REPORT));
+        assert!(
+            trio.recorded
+                .iter()
+                .flatten()
+                .all(|(.., frame)| kind(frame) != REPORT)
+        );
         version[SUPPORTS_PLACEMENT_AT] = 1;
         deliver(trio, &version);
-        trio.advance_until(|trio| trio.recorded.iter().flatten().any(|(.., frame)| kind(frame) == REPORT));
+        trio.advance_until(|trio| {
+            trio.recorded
+                .iter()
+                .flatten()
+                .any(|(.., frame)| kind(frame) == REPORT)
+        });
     });
 }
 
@@ -114,11 +144,18 @@ pub(crate) fn placement_messages_need_options_and_a_leader<E: Engine>() {
         trio.recorded = Some(Vec::new());
         trio.decide(1, 1);
         let is_set = placement == LeaderPlacement::Latency;
-        let has_messages = trio.recorded.iter().flatten().any(|(.., frame)| kind(frame) >= REPORT);
+        let has_messages = trio
+            .recorded
+            .iter()
+            .flatten()
+            .any(|(.., frame)| kind(frame) >= REPORT);
         assert_eq!(has_messages, is_set && E::CAPABILITIES.leader);
         assert_eq!(trio.replica(1).leader_placement().is_some(), has_messages);
-        let warns =
-            trio.replica(1).notes().iter().any(|note| note.contains("leader_placement have no effect"));
+        let warns = trio
+            .replica(1)
+            .notes()
+            .iter()
+            .any(|note| note.contains("leader_placement have no effect"));
         assert_eq!(warns, is_set && !E::CAPABILITIES.leader);
     }
 }

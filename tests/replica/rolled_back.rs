@@ -20,7 +20,10 @@ fn cluster<E: Engine>() -> (Trio<E>, [u64; 3]) {
 }
 
 fn assert_detected<E: Engine>(trio: &Trio<E>, node: u64, witness: u64) {
-    let cause = trio.replica(node).stopped().unwrap_or_else(|| panic!("{}: node {node} runs", E::NAME));
+    let cause = trio
+        .replica(node)
+        .stopped()
+        .unwrap_or_else(|| panic!("{}: node {node} runs", E::NAME));
     for words in [
         format!("the disk of node {node} was rolled back"),
         format!("node {witness} has seen it"),
@@ -33,7 +36,8 @@ fn assert_detected<E: Engine>(trio: &Trio<E>, node: u64, witness: u64) {
 
 fn reconnect<E: Engine>(trio: &mut Trio<E>, node: u64, peer: u64) {
     let now = trio.now;
-    trio.replica_mut(node).arrival(now, LogTime::ZERO, TransportEvent::Connected(NodeId(peer)));
+    trio.replica_mut(node)
+        .arrival(now, LogTime::ZERO, TransportEvent::Connected(NodeId(peer)));
 }
 
 pub(crate) fn follower_that_lost_acknowledged_entries_stops_and_is_not_counted<E: Engine>() {
@@ -46,12 +50,20 @@ pub(crate) fn follower_that_lost_acknowledged_entries_stops_and_is_not_counted<E
     trio.propose(leader, 3);
     trio.advance(A_WHILE);
     assert_detected(&trio, follower, leader);
-    assert!(!trio.is_answered(3), "{}: the old image has completed a quorum", E::NAME);
+    assert!(
+        !trio.is_answered(3),
+        "{}: the old image has completed a quorum",
+        E::NAME
+    );
 
     // The witness accepts the newest state of the same store.
     trio.start(follower, newest);
     trio.decide(leader, 4);
-    assert!([leader, follower, away].iter().all(|node| trio.replica(*node).stopped().is_none()));
+    assert!(
+        [leader, follower, away]
+            .iter()
+            .all(|node| trio.replica(*node).stopped().is_none())
+    );
 }
 
 pub(crate) fn leader_that_lost_committed_entries_stops<E: Engine>() {
@@ -75,7 +87,11 @@ pub(crate) fn witness_that_returns_late_still_detects_the_rollback<E: Engine>() 
     trio.connect(&[follower, away]);
     trio.advance(A_WHILE);
     trio.decide(away, 9);
-    assert_eq!(trio.replica(follower).stopped(), None, "no reachable member can know");
+    assert_eq!(
+        trio.replica(follower).stopped(),
+        None,
+        "no reachable member can know"
+    );
     trio.connect(&[leader, follower]);
     reconnect(&mut trio, leader, follower);
     trio.round();
@@ -93,17 +109,33 @@ pub(crate) fn restarts_and_replayed_reports_stop_no_node<E: Engine>() {
         trio.decide(leader, command);
         let recorded = trio.recorded.take().unwrap().into_iter();
         reports.extend(
-            recorded.filter(|(.., frame)| kind(frame) == 11 && frame.head[17..33] == *b"states of store:"),
+            recorded.filter(|(.., frame)| {
+                kind(frame) == 11 && frame.head[17..33] == *b"states of store:"
+            }),
         );
         for (from, to, frame) in reports.iter().rev().cloned() {
             let now = trio.now;
             trio.replica_mut(to).receive(now, NodeId(from), frame);
         }
         trio.advance(STEP);
-        assert_eq!([leader, follower].map(|node| trio.replica(node).stopped()), [None; 2], "{}", E::NAME);
+        assert_eq!(
+            [leader, follower].map(|node| trio.replica(node).stopped()),
+            [None; 2],
+            "{}",
+            E::NAME
+        );
     }
-    assert!(reports.len() > 8, "{}: {} reports were replayed", E::NAME, reports.len());
+    assert!(
+        reports.len() > 8,
+        "{}: {} reports were replayed",
+        E::NAME,
+        reports.len()
+    );
     trio.propose(leader, 9);
     trio.advance(Duration::from_secs(3));
-    assert!(trio.is_answered(9), "{}: a witness still suspects a rollback", E::NAME);
+    assert!(
+        trio.is_answered(9),
+        "{}: a witness still suspects a rollback",
+        E::NAME
+    );
 }

@@ -27,7 +27,9 @@ impl<E: Engine> SingleNode<E> {
             let wall = LogTime(1_793_491_200_000 + self.now.0 / 1_000_000);
             for _ in 0..4 {
                 for work in self.replica.poll(self.now, wall, false).apply {
-                    let ApplyWork::Entry { entry, .. } = work else { continue };
+                    let ApplyWork::Entry { entry, .. } = work else {
+                        continue;
+                    };
                     self.applier.apply(&entry, drop).unwrap();
                     self.replica.applied(entry.index);
                 }
@@ -38,7 +40,11 @@ impl<E: Engine> SingleNode<E> {
     /// Returns the last applied index, and the size of a snapshot in bytes.
     fn log_size(&self) -> (Index, usize) {
         let mut bytes = Vec::new();
-        self.applier.snapshot().unwrap().write_to(&mut bytes).unwrap();
+        self.applier
+            .snapshot()
+            .unwrap()
+            .write_to(&mut bytes)
+            .unwrap();
         (self.applier.applied(), bytes.len())
     }
 }
@@ -46,12 +52,18 @@ impl<E: Engine> SingleNode<E> {
 pub(crate) fn ended_sessions_are_dropped_without_writes<E: Engine>() {
     let replica = member::<E>(1, 1, None, Time::ZERO);
     let applier = Applier::new(Sum::default(), replica.engine().membership().clone());
-    let mut alone = SingleNode { replica, applier, now: Time::ZERO };
+    let mut alone = SingleNode {
+        replica,
+        applier,
+        now: Time::ZERO,
+    };
     alone.advance(Duration::from_secs(5));
     let before = alone.log_size();
     for idle_max_ms in [10_000, 20_000, 30_000] {
         let open = SessionOp::Open { idle_max_ms };
-        alone.replica.propose_in_session(alone.now, open, Bytes::new(), 1);
+        alone
+            .replica
+            .propose_in_session(alone.now, open, Bytes::new(), 1);
     }
     alone.advance(Duration::from_secs(5));
     let opened = alone.log_size();
@@ -60,5 +72,9 @@ pub(crate) fn ended_sessions_are_dropped_without_writes<E: Engine>() {
     let (last, bytes) = alone.log_size();
     assert_eq!(bytes, before.1);
     // Entries are appended after 1 minute, 2 minutes, 4 minutes, and so on.
-    assert!(last.since(opened.0) <= 6, "an idle log grows from {} to {last}", opened.0);
+    assert!(
+        last.since(opened.0) <= 6,
+        "an idle log grows from {} to {last}",
+        opened.0
+    );
 }

@@ -12,8 +12,12 @@ use super::trio::{STEP, Trio};
 /// Starts 3 members, one of which lags and is receiving a snapshot. The transfer outlasts the next 2 snapshots of the other members.
 /// Also returns the IDs of the leader (node 1 without a leader) and of the lagging member.
 fn with_one_behind<E: Engine>() -> (Trio<E>, u64, u64) {
-    let mut trio =
-        Trio::<E>::with_config(0, NodeConfig::default().snapshot_every_entries(20).keep_bytes(1000));
+    let mut trio = Trio::<E>::with_config(
+        0,
+        NodeConfig::default()
+            .snapshot_every_entries(20)
+            .keep_bytes(1000),
+    );
     trio.decide(1, 1);
     let writer = trio.leader_of(1).max(1);
     let behind = writer % 3 + 1;
@@ -50,13 +54,23 @@ pub(crate) fn retained_log_is_released_on_catch_up_or_full_disk<E: Engine>() {
         let (mut trio, writer, _) = with_one_behind::<E>();
         write(&mut trio, writer, 100);
         let retained = |trio: &Trio<E>| trio.disk(writer).entries(Index(u64::MAX)).count();
-        assert!(retained(&trio) >= 80, "{}: {} are kept", E::NAME, retained(&trio));
+        assert!(
+            retained(&trio) >= 80,
+            "{}: {} are kept",
+            E::NAME,
+            retained(&trio)
+        );
         if is_full {
             trio.replica_mut(writer).set_room(DiskSpace::Scarce);
             trio.advance(STEP);
         } else {
             trio.advance(Duration::from_secs(60));
         }
-        assert!(retained(&trio) <= 50, "{}: {} are kept, full: {is_full}", E::NAME, retained(&trio));
+        assert!(
+            retained(&trio) <= 50,
+            "{}: {} are kept, full: {is_full}",
+            E::NAME,
+            retained(&trio)
+        );
     }
 }

@@ -12,7 +12,10 @@ use crate::replica::trio::{LEADER, Trio};
 
 /// Returns the number of snapshots that the leader has requested from its state machine.
 fn snapshots_requested<E: Engine>(pair: &Trio<E>) -> usize {
-    pair.applying.iter().filter(|work| matches!(work, ApplyWork::Snapshot)).count()
+    pair.applying
+        .iter()
+        .filter(|work| matches!(work, ApplyWork::Snapshot))
+        .count()
 }
 
 /// Returns the index of the last entry that the leader has passed to its state machine.
@@ -21,7 +24,11 @@ fn last_entry_passed<E: Engine>(pair: &Trio<E>) -> Index {
         ApplyWork::Entry { entry, .. } => Some(entry.index),
         _ => None,
     };
-    pair.applying.iter().filter_map(index).max().unwrap_or_default()
+    pair.applying
+        .iter()
+        .filter_map(index)
+        .max()
+        .unwrap_or_default()
 }
 
 pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Engine>() {
@@ -45,14 +52,24 @@ pub(crate) fn snapshot_request_completes_when_earlier_entries_are_covered<E: Eng
     assert_eq!(snapshots_requested(&pair), 1);
     pair.members[LEADER].snapshot_taken(pair.now, Ok(mark(first.0)));
     pair.run(8);
-    assert_eq!((snapshots_requested(&pair), &pair.snapshots[..]), (2, &[(1, Ok(first))][..]));
+    assert_eq!(
+        (snapshots_requested(&pair), &pair.snapshots[..]),
+        (2, &[(1, Ok(first))][..])
+    );
     pair.members[LEADER].snapshot_taken(pair.now, Ok(mark(second.0)));
     pair.run(8);
-    assert_eq!(pair.snapshots[1..], [(2, Ok(second)), (3, Ok(second))], "1 snapshot completes both requests");
+    assert_eq!(
+        pair.snapshots[1..],
+        [(2, Ok(second)), (3, Ok(second))],
+        "1 snapshot completes both requests"
+    );
     // The newest snapshot covers all entries, so the request completes without a new snapshot.
     pair.members[LEADER].take_snapshot(4);
     pair.advance(Duration::from_secs(1));
-    assert_eq!((snapshots_requested(&pair), &pair.snapshots[3..]), (2, &[(4, Ok(second))][..]));
+    assert_eq!(
+        (snapshots_requested(&pair), &pair.snapshots[3..]),
+        (2, &[(4, Ok(second))][..])
+    );
 }
 
 pub(crate) fn failed_snapshot_is_reported_with_cause<E: Engine>() {
@@ -67,11 +84,23 @@ pub(crate) fn failed_snapshot_is_reported_with_cause<E: Engine>() {
     assert_eq!(snapshots_requested(&pair), 1, "no request is pending");
     pair.members[LEADER].take_snapshot(2);
     pair.run(8);
-    assert_eq!(snapshots_requested(&pair), 2, "a new request starts another snapshot");
+    assert_eq!(
+        snapshots_requested(&pair),
+        2,
+        "a new request starts another snapshot"
+    );
     pair.may_stop = true;
     pair.members[LEADER].stop("the test stopped it".to_owned());
     pair.run(1);
-    assert_eq!(pair.snapshots[1..], [(2, Err(Error::Stopped { cause: "the test stopped it".into() }))]);
+    assert_eq!(
+        pair.snapshots[1..],
+        [(
+            2,
+            Err(Error::Stopped {
+                cause: "the test stopped it".into()
+            })
+        )]
+    );
 }
 
 pub(crate) fn snapshot_request_on_empty_state_or_full_queue_is_refused<E: Engine>() {
@@ -85,5 +114,9 @@ pub(crate) fn snapshot_request_on_empty_state_or_full_queue_is_refused<E: Engine
     let mut pair = Trio::<E>::pair();
     pair.write(0);
     (0..65).for_each(|ticket| pair.members[LEADER].take_snapshot(ticket));
-    assert!(refused(&pair.members[LEADER].outputs().actions, 64, "ask again later"));
+    assert!(refused(
+        &pair.members[LEADER].outputs().actions,
+        64,
+        "ask again later"
+    ));
 }

@@ -32,7 +32,11 @@ pub(crate) struct Store {
 
 impl Store {
     pub(crate) fn empty(id: StoreId, is_substitute: bool) -> Self {
-        Self { id, is_substitute, ..Self::default() }
+        Self {
+            id,
+            is_substitute,
+            ..Self::default()
+        }
     }
 
     /// Returns true if the node has recorded the stores of all initial members.
@@ -42,7 +46,11 @@ impl Store {
 
     /// Returns the durable entries up to and including `upto`.
     pub(crate) fn entries(&self, upto: Index) -> impl Iterator<Item = &Entry> {
-        self.log.durable().entries().range(..=upto).map(|(_, entry)| entry)
+        self.log
+            .durable()
+            .entries()
+            .range(..=upto)
+            .map(|(_, entry)| entry)
     }
 }
 
@@ -73,7 +81,13 @@ impl<E: Engine> SteppedReplica<E> {
     ) -> Self {
         store.log.crash();
         let cluster = ClusterName::new("stepped").unwrap();
-        let identity = Identity { cluster, node: NodeId(id), engine: E::NAME, store: store.id, incarnation };
+        let identity = Identity {
+            cluster,
+            node: NodeId(id),
+            engine: E::NAME,
+            store: store.id,
+            incarnation,
+        };
         let (snapshot, state) = store.snapshot.clone().unzip();
         let setup = ReplicaSetup {
             identity,
@@ -86,9 +100,24 @@ impl<E: Engine> SteppedReplica<E> {
             is_hosted: false,
         };
         let (outline, is_substitute) = (store.log.durable().outline().clone(), store.is_substitute);
-        let recovered = Recovered { store: store.id, outline, is_substitute, notes: Vec::new() };
-        let (replica, state) = (Replica::new(setup, recovered).unwrap(), state.unwrap_or_default());
-        Self { replica, store, state, restored: 0, sending: BTreeMap::new(), receiving: BTreeMap::new() }
+        let recovered = Recovered {
+            store: store.id,
+            outline,
+            is_substitute,
+            notes: Vec::new(),
+        };
+        let (replica, state) = (
+            Replica::new(setup, recovered).unwrap(),
+            state.unwrap_or_default(),
+        );
+        Self {
+            replica,
+            store,
+            state,
+            restored: 0,
+            sending: BTreeMap::new(),
+            receiving: BTreeMap::new(),
+        }
     }
 
     /// Advances the replica, and returns its outputs. Its writes are durable on return, unless `is_stalled`.
@@ -105,28 +134,40 @@ impl<E: Engine> SteppedReplica<E> {
     }
 
     pub(crate) fn receive(&mut self, now: Time, from: NodeId, frame: Frame) {
-        self.replica.arrival(now, LogTime::ZERO, TransportEvent::Frame { from, frame });
+        self.replica
+            .arrival(now, LogTime::ZERO, TransportEvent::Frame { from, frame });
     }
 
     /// Executes `work` on the state machine, and adds the tickets of the applied commands to `answered`.
     pub(crate) fn apply(&mut self, now: Time, work: ApplyWork<u8>, answered: &mut impl Extend<u8>) {
         match work {
             ApplyWork::Entry { entry, tickets } => {
-                self.state.extend(entry.commands().map(|command| command.unwrap()[0]));
+                self.state
+                    .extend(entry.commands().map(|command| command.unwrap()[0]));
                 answered.extend(tickets.flatten());
                 self.replica.applied(entry.index);
             }
             ApplyWork::Snapshot => {
                 let (index, log) = (self.applied_index(), self.store.log.durable().outline());
-                let generation =
-                    log.generation_at(index).expect("the durable log has the snapshot's last entry");
-                let mark = SnapshotMark { index, generation, membership: self.engine().membership().clone() };
+                let generation = log
+                    .generation_at(index)
+                    .expect("the durable log has the snapshot's last entry");
+                let mark = SnapshotMark {
+                    index,
+                    generation,
+                    membership: self.engine().membership().clone(),
+                };
                 self.store.snapshot = Some((mark.clone(), self.state.clone()));
                 self.replica.snapshot_taken(now, Ok(mark));
             }
             ApplyWork::Restore(mark) => {
                 self.restored += 1;
-                self.state = self.store.snapshot.clone().expect("the snapshot was stored").1;
+                self.state = self
+                    .store
+                    .snapshot
+                    .clone()
+                    .expect("the snapshot was stored")
+                    .1;
                 self.replica.applied(mark.index);
             }
             ApplyWork::Bootstrapped(_) => {}
@@ -142,24 +183,45 @@ impl<E: Engine> SteppedReplica<E> {
     pub(crate) fn read_chunk(&mut self, now: Time, read: &ChunkRead) {
         // A transfer keeps the snapshot with which it started, even if a newer snapshot is taken.
         if read.index.is_none() {
-            let newest = self.store.snapshot.clone().expect("a snapshot covers the compacted entries");
+            let newest = self
+                .store
+                .snapshot
+                .clone()
+                .expect("a snapshot covers the compacted entries");
             self.sending.insert(read.to, newest);
         }
         let (mark, state) = &self.sending[&read.to];
         let (from, total) = (read.offset as usize, state.len());
         let upto = (from + total.div_ceil(CHUNKS)).min(total);
         let bytes = Bytes::copy_from_slice(&state[from..upto]);
-        let chunk = Chunk { mark: mark.clone(), total: total as u64, offset: read.offset, bytes };
+        let chunk = Chunk {
+            mark: mark.clone(),
+            total: total as u64,
+            offset: read.offset,
+            bytes,
+        };
         self.replica.chunk_read(now, read.to, Ok(chunk));
     }
 
     pub(crate) fn write_chunk(&mut self, now: Time, write: ChunkWrite) {
-        let ChunkWrite { from, chunk: Chunk { mark, total, offset, bytes }, .. } = write;
+        let ChunkWrite {
+            from,
+            chunk:
+                Chunk {
+                    mark,
+                    total,
+                    offset,
+                    bytes,
+                },
+            ..
+        } = write;
         let received = self.receiving.entry(from).or_default();
         received.truncate(offset as usize);
         received.extend_from_slice(&bytes);
         if (received.len() as u64) < total {
-            return self.replica.chunk_written(from, mark.index, received.len() as u64);
+            return self
+                .replica
+                .chunk_written(from, mark.index, received.len() as u64);
         }
         self.store.snapshot = Some((mark.clone(), std::mem::take(received)));
         self.replica.snapshot_received(now, from, mark, total);
@@ -185,14 +247,19 @@ const STORE: StoreId = StoreId(1);
 
 /// Returns a membership of the voters 1 to `count`, with their store IDs recorded.
 fn bootstrapped(count: u64) -> Membership {
-    (1..=count)
-        .fold(voters(1..=count), |members, id| members.with_store(NodeId(id), STORE).expect("a member"))
+    (1..=count).fold(voters(1..=count), |members, id| {
+        members.with_store(NodeId(id), STORE).expect("a member")
+    })
 }
 
 /// Returns the mark of a snapshot at `index`, in the first generation of a 3-node cluster.
 pub(crate) fn mark(index: u64) -> SnapshotMark {
     let generation = Generation::new(1, NodeId(1));
-    SnapshotMark { index: Index(index), generation, membership: bootstrapped(3) }
+    SnapshotMark {
+        index: Index(index),
+        generation,
+        membership: bootstrapped(3),
+    }
 }
 
 /// Starts member `id` of `count` members, with an empty log and an optional snapshot.
@@ -205,7 +272,15 @@ pub(crate) fn member<E: Engine>(
     let mut store = Store::empty(STORE, false);
     store.snapshot = snapshot.map(|mark| (mark, Vec::new()));
     let (config, engine) = (NodeConfig::default(), E::Options::default());
-    SteppedReplica::start(id, Incarnation(1), store, bootstrapped(count), config, engine, now)
+    SteppedReplica::start(
+        id,
+        Incarnation(1),
+        store,
+        bootstrapped(count),
+        config,
+        engine,
+        now,
+    )
 }
 
 /// Returns a frame's message kind: the first byte of its head, without the highest bit, which only marks the encoding of an entry.

@@ -98,7 +98,10 @@ impl<E: Engine> Trio<E> {
         pair.now = Time::ZERO + Duration::from_secs(3);
         pair.members = vec![member(1, 3, None, Time::ZERO), member(2, 3, None, pair.now)];
         pair.run(20);
-        assert_eq!(pair.replica(1).standing().role == Role::Leader, E::CAPABILITIES.leader);
+        assert_eq!(
+            pair.replica(1).standing().role == Role::Leader,
+            E::CAPABILITIES.leader
+        );
         assert!(!E::CAPABILITIES.leader || pair.replica(2).standing().leader == Some(NodeId(1)));
         pair
     }
@@ -174,8 +177,15 @@ impl<E: Engine> Trio<E> {
 
     fn start_with_members(&mut self, id: u64, disk: Store, initial_members: Membership) {
         let (now, config, engine) = (self.now, self.config.clone(), E::Options::default());
-        let started =
-            SteppedReplica::start(id, Incarnation(now.0), disk, initial_members, config, engine, now);
+        let started = SteppedReplica::start(
+            id,
+            Incarnation(now.0),
+            disk,
+            initial_members,
+            config,
+            engine,
+            now,
+        );
         match self.members.get_mut(id as usize - 1) {
             Some(earlier) => *earlier = started,
             None => self.members.push(started),
@@ -201,14 +211,20 @@ impl<E: Engine> Trio<E> {
 
     /// Connects the nodes `ids` to each other, and disconnects all other nodes.
     pub(crate) fn connect(&mut self, ids: &[u64]) {
-        self.cut = (1..=self.members.len() as u64).filter(|id| !ids.contains(id)).collect();
+        self.cut = (1..=self.members.len() as u64)
+            .filter(|id| !ids.contains(id))
+            .collect();
         self.drops_incoming.clear();
     }
 
     /// Reports to node `id` that `peer` is unreachable.
     pub(crate) fn report_unreachable(&mut self, id: u64, peer: u64) {
         let now = self.now;
-        self.replica_mut(id).arrival(now, LogTime::ZERO, TransportEvent::Unreachable(NodeId(peer)));
+        self.replica_mut(id).arrival(
+            now,
+            LogTime::ZERO,
+            TransportEvent::Unreachable(NodeId(peer)),
+        );
     }
 
     /// Stalls the disk of node `id`. All other disks work.
@@ -241,7 +257,12 @@ impl<E: Engine> Trio<E> {
     }
 
     /// Runs `during`, and delivers each frame of `kind` `copies` times. Returns the number of such frames.
-    pub(crate) fn with_copies(&mut self, kind: u8, copies: usize, during: impl FnOnce(&mut Self)) -> usize {
+    pub(crate) fn with_copies(
+        &mut self,
+        kind: u8,
+        copies: usize,
+        during: impl FnOnce(&mut Self),
+    ) -> usize {
         self.copies = Some((kind, copies));
         during(self);
         self.copies = None;
@@ -249,7 +270,12 @@ impl<E: Engine> Trio<E> {
     }
 
     /// Runs `during`, and holds back and returns the frames of `kind` to node `to`.
-    pub(crate) fn hold_back(&mut self, during: impl FnOnce(&mut Self), to: NodeId, kind: u8) -> Vec<Frame> {
+    pub(crate) fn hold_back(
+        &mut self,
+        during: impl FnOnce(&mut Self),
+        to: NodeId,
+        kind: u8,
+    ) -> Vec<Frame> {
         self.held_back = Some((to, kind, Vec::new()));
         during(self);
         self.held_back.take().unwrap().2
@@ -258,20 +284,42 @@ impl<E: Engine> Trio<E> {
     /// Delivers a message from node 4, which is not an initial member, confirming that the store of node `id` is the one on record.
     pub(crate) fn connect_to_node_4(&mut self, id: u64) {
         let store_id = self.disk(id).id.0.to_le_bytes();
-        let head = [&[HANDSHAKE][..], &4_u128.to_le_bytes(), &store_id, &[KNOWN_BY], &store_id].concat();
-        self.arrive(4, id, Frame { head: head.into(), body: Bytes::new() });
+        let head = [
+            &[HANDSHAKE][..],
+            &4_u128.to_le_bytes(),
+            &store_id,
+            &[KNOWN_BY],
+            &store_id,
+        ]
+        .concat();
+        self.arrive(
+            4,
+            id,
+            Frame {
+                head: head.into(),
+                body: Bytes::new(),
+            },
+        );
     }
 
     /// Starts node 4, which waits to be added, and reports its connection to node `id`.
     #[cfg(feature = "raft")]
     pub(crate) fn connect_joining_node(&mut self, id: u64) {
         self.start_fourth(false);
-        self.members[id as usize - 1].arrival(self.now, LogTime::ZERO, TransportEvent::Connected(NodeId(4)));
+        self.members[id as usize - 1].arrival(
+            self.now,
+            LogTime::ZERO,
+            TransportEvent::Connected(NodeId(4)),
+        );
     }
 
     /// Proposes a 1-byte command at node `id`. The byte is also the ticket under which the outcome is recorded.
     pub(crate) fn propose(&mut self, id: u64, command: u8) {
-        self.members[id as usize - 1].propose(self.now, Bytes::copy_from_slice(&[command]), command);
+        self.members[id as usize - 1].propose(
+            self.now,
+            Bytes::copy_from_slice(&[command]),
+            command,
+        );
     }
 
     /// Proposes a command of `bytes` bytes, whose outcome the test ignores.
@@ -283,7 +331,12 @@ impl<E: Engine> Trio<E> {
     /// Proposes a request of a session. Its outcome is recorded under `ticket`.
     pub(crate) fn propose_in_session(&mut self, id: u64, op: SessionOp, command: u8, ticket: u8) {
         let now = self.now;
-        self.replica_mut(id).propose_in_session(now, op, Bytes::copy_from_slice(&[command]), ticket);
+        self.replica_mut(id).propose_in_session(
+            now,
+            op,
+            Bytes::copy_from_slice(&[command]),
+            ticket,
+        );
     }
 
     /// Proposes `command` at node `id` and advances time, until the command is acknowledged.
@@ -295,7 +348,10 @@ impl<E: Engine> Trio<E> {
                 return;
             }
         }
-        panic!("{}: command {command} is not decided within two minutes", E::NAME);
+        panic!(
+            "{}: command {command} is not decided within two minutes",
+            E::NAME
+        );
     }
 
     /// Submits an admin request at node `id`, and asserts that it succeeds within 10 s.
@@ -303,7 +359,12 @@ impl<E: Engine> Trio<E> {
         self.ask(id, admin_request.clone());
         let before = self.administered.len();
         self.advance(Duration::from_secs(10));
-        assert_eq!(self.administered[before..], [(0, Ok(()))], "{}: {admin_request:?}", E::NAME);
+        assert_eq!(
+            self.administered[before..],
+            [(0, Ok(()))],
+            "{}: {admin_request:?}",
+            E::NAME
+        );
     }
 
     /// Submits an admin request at node `id`.
@@ -323,7 +384,10 @@ impl<E: Engine> Trio<E> {
 
     /// Returns the ID of the leader that node `id` knows, or 0.
     pub(crate) fn leader_of(&self, id: u64) -> u64 {
-        self.replica(id).standing().leader.map_or(0, |leader| leader.0)
+        self.replica(id)
+            .standing()
+            .leader
+            .map_or(0, |leader| leader.0)
     }
 
     pub(crate) fn is_answered(&self, command: u8) -> bool {
@@ -331,7 +395,10 @@ impl<E: Engine> Trio<E> {
     }
 
     pub(crate) fn failure(&self, ticket: u8) -> Option<&Error> {
-        self.failed.iter().rfind(|(failed, _)| *failed == ticket).map(|(_, error)| error)
+        self.failed
+            .iter()
+            .rfind(|(failed, _)| *failed == ticket)
+            .map(|(_, error)| error)
     }
 
     /// Advances time by `time`, and runs 6 rounds per [`STEP`].
@@ -340,11 +407,13 @@ impl<E: Engine> Trio<E> {
         while self.now < end {
             self.now = self.now + STEP;
             let now = self.now;
-            let (due, in_flight) =
-                std::mem::take(&mut self.delayed).into_iter().partition(|(at, ..)| *at <= now);
+            let (due, in_flight) = std::mem::take(&mut self.delayed)
+                .into_iter()
+                .partition(|(at, ..)| *at <= now);
             self.delayed = in_flight;
             let due: Vec<_> = due;
-            due.into_iter().for_each(|(_, from, to, frame)| self.arrive(from, to, frame));
+            due.into_iter()
+                .for_each(|(_, from, to, frame)| self.arrive(from, to, frame));
             (0..6).for_each(|_| self.round());
         }
     }
@@ -353,7 +422,11 @@ impl<E: Engine> Trio<E> {
     pub(crate) fn advance_until(&mut self, holds: impl Fn(&Self) -> bool) {
         let end = self.now + Duration::from_secs(20);
         while !holds(self) {
-            assert!(self.now < end, "{}: the condition did not hold within 20 s", E::NAME);
+            assert!(
+                self.now < end,
+                "{}: the condition did not hold within 20 s",
+                E::NAME
+            );
             self.advance(STEP);
         }
     }
@@ -371,19 +444,30 @@ impl<E: Engine> Trio<E> {
 
     /// Polls every node once, and then delivers the frames. No time passes.
     pub(crate) fn round(&mut self) {
-        let ids: Vec<u64> =
-            (1..=self.members.len() as u64).filter(|id| self.suspended != Some(*id)).collect();
-        let sent = ids.into_iter().map(|id| (id, self.poll(id))).collect::<Vec<_>>();
-        sent.into_iter().for_each(|(from, frames)| self.deliver(from, frames));
+        let ids: Vec<u64> = (1..=self.members.len() as u64)
+            .filter(|id| self.suspended != Some(*id))
+            .collect();
+        let sent = ids
+            .into_iter()
+            .map(|id| (id, self.poll(id)))
+            .collect::<Vec<_>>();
+        sent.into_iter()
+            .for_each(|(from, frames)| self.deliver(from, frames));
     }
 
     /// Polls node `id`, executes its outputs, and returns its outgoing frames.
     fn poll(&mut self, id: u64) -> Vec<OutgoingFrame> {
         let (now, member) = (self.now, &mut self.members[id as usize - 1]);
         let out = member.poll(now, LogTime::ZERO, self.stalled == Some(id));
-        assert!(self.may_stop || member.stopped().is_none(), "{:?}", member.stopped());
+        assert!(
+            self.may_stop || member.stopped().is_none(),
+            "{:?}",
+            member.stopped()
+        );
         if !self.applies_by_hand {
-            out.apply.into_iter().for_each(|work| member.apply(now, work, &mut self.answered));
+            out.apply
+                .into_iter()
+                .for_each(|work| member.apply(now, work, &mut self.answered));
         } else if id == 1 {
             self.applying.extend(out.apply);
         }
@@ -404,9 +488,14 @@ impl<E: Engine> Trio<E> {
     }
 
     fn deliver(&mut self, from: u64, frames: Vec<OutgoingFrame>) {
-        for OutgoingFrame { to, lane, frame, .. } in frames {
-            if let Some((_, _, held)) =
-                self.held_back.as_mut().filter(|it| (it.0, it.1) == (to, kind(&frame)))
+        for OutgoingFrame {
+            to, lane, frame, ..
+        } in frames
+        {
+            if let Some((_, _, held)) = self
+                .held_back
+                .as_mut()
+                .filter(|it| (it.0, it.1) == (to, kind(&frame)))
             {
                 held.push(frame);
                 continue;
@@ -415,9 +504,14 @@ impl<E: Engine> Trio<E> {
             let is_dropped = self.drops_incoming.contains(&to.0) && kind(&frame) != STORE_QUERY;
             let copies = self.copies.filter(|(copied, _)| kind(&frame) == *copied);
             self.matched += usize::from(copies.is_some());
-            let copies = if cut || is_dropped { 0 } else { copies.map_or(1, |(_, copies)| copies) };
+            let copies = if cut || is_dropped {
+                0
+            } else {
+                copies.map_or(1, |(_, copies)| copies)
+            };
             if lane == Lane::Bulk && copies > 0 {
-                self.delayed.push((self.now + self.chunk_delay, from, to.0, frame));
+                self.delayed
+                    .push((self.now + self.chunk_delay, from, to.0, frame));
                 continue;
             }
             (0..copies).for_each(|_| self.arrive(from, to.0, frame.clone()));
@@ -428,8 +522,12 @@ impl<E: Engine> Trio<E> {
         if self.suspended == Some(to) {
             return self.delayed.push((self.now, from, to, frame));
         }
-        let Some(member) = self.members.get_mut(to as usize - 1) else { return }; // the node was never started
-        self.recorded.iter_mut().for_each(|recorded| recorded.push((from, to, frame.clone())));
+        let Some(member) = self.members.get_mut(to as usize - 1) else {
+            return;
+        }; // the node was never started
+        self.recorded
+            .iter_mut()
+            .for_each(|recorded| recorded.push((from, to, frame.clone())));
         member.receive(self.now, NodeId(from), frame);
     }
 }

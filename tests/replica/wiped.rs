@@ -27,12 +27,20 @@ fn assert_nothing_is_lost<E: Engine>(trio: &mut Trio<E>) {
         trio.propose(id, 2);
     }
     trio.advance(LONG);
-    assert!(!trio.is_answered(2), "{}: 2 nodes that lack command 1 have committed", E::NAME);
+    assert!(
+        !trio.is_answered(2),
+        "{}: 2 nodes that lack command 1 have committed",
+        E::NAME
+    );
     trio.connect(&[1, 2, 3]);
     trio.decide(3, 3);
     for id in [2, 3] {
         let applied = trio.applied(id);
-        assert!(applied.contains(&1) && applied.contains(&3), "{}: node {id} has {applied:?}", E::NAME);
+        assert!(
+            applied.contains(&1) && applied.contains(&3),
+            "{}: node {id} has {applied:?}",
+            E::NAME
+        );
     }
 }
 
@@ -42,12 +50,23 @@ pub(crate) fn wiped_node_cannot_vote_and_warns<E: Engine>() {
     trio.connect(&[1, 3]);
     trio.advance(LONG);
     let refused = trio.replica(1).refused_stores();
-    assert!(refused.iter().any(|refused| refused.node == NodeId(1)), "{}: {refused:?}", E::NAME);
+    assert!(
+        refused.iter().any(|refused| refused.node == NodeId(1)),
+        "{}: {refused:?}",
+        E::NAME
+    );
     let notes = trio.replica(1).notes().join("\n");
-    assert!(notes.contains("bring the old disk back, or remove node 1 and add it again"), "{notes}");
+    assert!(
+        notes.contains("bring the old disk back, or remove node 1 and add it again"),
+        "{notes}"
+    );
     trio.connect(&[1, 2, 3]);
     trio.advance(LONG);
-    assert!(!trio.disk(1).is_bootstrapped(), "{}: the wiped node has bootstrapped, and can vote", E::NAME);
+    assert!(
+        !trio.disk(1).is_bootstrapped(),
+        "{}: the wiped node has bootstrapped, and can vote",
+        E::NAME
+    );
     trio.connect(&[1, 3]);
     assert_nothing_is_lost(&mut trio);
 }
@@ -63,7 +82,11 @@ pub(crate) fn disk_of_another_bootstrap_is_refused<E: Engine>() {
     trio.advance(LONG);
     assert_nothing_is_lost(&mut trio);
     let refused = trio.replica(3).refused_stores();
-    assert!(refused.iter().any(|refused| refused.node == NodeId(1)), "{}: {refused:?}", E::NAME);
+    assert!(
+        refused.iter().any(|refused| refused.node == NodeId(1)),
+        "{}: {refused:?}",
+        E::NAME
+    );
 }
 
 /// Node 3 has responded to the others, so that they could bootstrap, and stopped before its first write. To node 3 and the wiped node 1,
@@ -87,7 +110,10 @@ pub(crate) fn bootstrap_waits_for_all_initial_members<E: Engine>() {
     trio.advance(LONG);
     assert!(!trio.is_answered(1) && !trio.disk(1).is_bootstrapped());
     let notes = trio.replica(1).notes().join("\n");
-    assert!(notes.contains("node 3 has not answered; start it"), "{notes}");
+    assert!(
+        notes.contains("node 3 has not answered; start it"),
+        "{notes}"
+    );
     trio.connect(&[1, 2, 3]);
     trio.decide(1, 2);
 }
@@ -107,7 +133,10 @@ pub(crate) fn initial_member_with_different_list_warns<E: Engine>() {
     trio.advance(LONG);
     let notes = trio.replica(3).notes().join("\n");
     // Node 3 knows either the cluster that the others bootstrapped without it, or only their list.
-    let causes = ["the others were started with another list", "start all of them with the same list"];
+    let causes = [
+        "the others were started with another list",
+        "start all of them with the same list",
+    ];
     assert!(causes.iter().any(|cause| notes.contains(cause)), "{notes}");
 }
 
@@ -119,7 +148,11 @@ pub(crate) fn message_from_new_node_does_not_affect_bootstrap<E: Engine>() {
     trio.advance(LONG);
     trio.connect_to_node_4(1);
     trio.advance(LONG);
-    assert!(!trio.disk(1).is_bootstrapped(), "{}: node 3 has not answered", E::NAME);
+    assert!(
+        !trio.disk(1).is_bootstrapped(),
+        "{}: node 3 has not answered",
+        E::NAME
+    );
     trio.connect(&[1, 2, 3]);
     trio.decide(1, 1);
     assert!(trio.disk(1).is_bootstrapped());
@@ -135,14 +168,35 @@ pub(crate) fn lagging_learner_follows_leader_with_new_disk<E: Engine>() {
     trio.connect(&[1, 2]);
     trio.execute(2, AdminRequest::Remove { node: NodeId(1) });
     trio.start_on_new_disk(1);
-    trio.execute(2, AdminRequest::AddLearner { node: NodeId(1), address: String::new() });
+    trio.execute(
+        2,
+        AdminRequest::AddLearner {
+            node: NodeId(1),
+            address: String::new(),
+        },
+    );
     trio.execute(2, AdminRequest::Promote { node: NodeId(1) });
-    trio.execute(2, AdminRequest::Transfer { to: Some(NodeId(1)) });
+    trio.execute(
+        2,
+        AdminRequest::Transfer {
+            to: Some(NodeId(1)),
+        },
+    );
     trio.decide(1, 2);
     trio.connect(&[1, 2, 3]);
     trio.advance(Duration::from_secs(10));
-    assert_eq!(trio.replica(3).standing().leader, Some(NodeId(1)), "{}", E::NAME);
-    assert!(trio.applied(3).contains(&2), "{}: {:?}", E::NAME, trio.replica(3).notes());
+    assert_eq!(
+        trio.replica(3).standing().leader,
+        Some(NodeId(1)),
+        "{}",
+        E::NAME
+    );
+    assert!(
+        trio.applied(3).contains(&2),
+        "{}: {:?}",
+        E::NAME,
+        trio.replica(3).notes()
+    );
     assert_eq!(trio.replica(3).refused_stores(), []);
 }
 
@@ -156,7 +210,10 @@ pub(crate) fn quarantined_node_is_readmitted_before_it_votes<E: Engine>() {
     trio.advance(LONG);
     let new_store = trio.replica(1).identity().store;
     let members = trio.replica(2).engine().membership().clone();
-    assert!(members.store(NodeId(1)) == Some(new_store) && members.is_voter(NodeId(1)), "{members:?}");
+    assert!(
+        members.store(NodeId(1)) == Some(new_store) && members.is_voter(NodeId(1)),
+        "{members:?}"
+    );
     assert_eq!(trio.applied(1), trio.applied(2), "{}", E::NAME);
     trio.connect(&[1, 2]);
     trio.decide(2, 4);
@@ -172,15 +229,25 @@ pub(crate) fn quarantined_node_retries_while_admin_queue_is_full<E: Engine>() {
     trio.connect(&[leader, damaged]);
     for port in 1..=100 {
         let address = format!("there:{port}");
-        trio.ask(leader, AdminRequest::SetAddress { node: NodeId(leader), address });
+        trio.ask(
+            leader,
+            AdminRequest::SetAddress {
+                node: NodeId(leader),
+                address,
+            },
+        );
     }
     trio.advance(STEP);
     let last = trio.last_administered();
-    let is_full =
-        matches!(last, Some(Err(Error::Refused { reason })) if reason.contains("too many admin requests"));
+    let is_full = matches!(last, Some(Err(Error::Refused { reason })) if reason.contains("too many admin requests"));
     assert!(is_full, "{}: {last:?}", E::NAME);
     trio.advance(STEP * 10);
-    assert_eq!(trio.leader_of(leader), leader, "{}: only a leader admits disks", E::NAME);
+    assert_eq!(
+        trio.leader_of(leader),
+        leader,
+        "{}: only a leader admits disks",
+        E::NAME
+    );
     trio.connect(&[1, 2, 3]);
     trio.advance(LONG);
     let new_store = trio.replica(damaged).identity().store;
@@ -196,9 +263,20 @@ pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
     let mut trio = Trio::<E>::new(0);
     trio.start_fourth(false);
     trio.decide(1, 1);
-    trio.execute(1, AdminRequest::AddLearner { node: NodeId(4), address: String::new() });
+    trio.execute(
+        1,
+        AdminRequest::AddLearner {
+            node: NodeId(4),
+            address: String::new(),
+        },
+    );
     trio.advance(LONG);
-    let leader = trio.replica(1).standing().leader.expect("there is a leader").0;
+    let leader = trio
+        .replica(1)
+        .standing()
+        .leader
+        .expect("there is a leader")
+        .0;
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
     trio.start_fourth(true);
     let store = trio.replica(4).identity().store;
@@ -211,7 +289,12 @@ pub(crate) fn node_readmitted_by_deposed_leader_asks_next_leader<E: Engine>() {
     trio.decide(others[0], 2);
     trio.connect(&[others[0], others[1], 4]);
     trio.advance(LONG);
-    assert!(trio.applied(4).contains(&2), "{}: {:?}", E::NAME, trio.replica(4).notes());
+    assert!(
+        trio.applied(4).contains(&2),
+        "{}: {:?}",
+        E::NAME,
+        trio.replica(4).notes()
+    );
 }
 
 /// All disks were damaged at once. Their data may still be recoverable, and a new cluster of the same name would hide the loss.
@@ -221,7 +304,11 @@ pub(crate) fn replacement_disks_do_not_bootstrap<E: Engine>() {
     (1..=3).for_each(|id| trio.start_in_quarantine(id));
     trio.propose(1, 2);
     trio.advance(LONG);
-    assert!(!trio.is_answered(2) && (1..=3).all(|id| !trio.disk(id).is_bootstrapped()), "{}", E::NAME);
+    assert!(
+        !trio.is_answered(2) && (1..=3).all(|id| !trio.disk(id).is_bootstrapped()),
+        "{}",
+        E::NAME
+    );
 }
 
 #[cfg(feature = "raft")]
@@ -233,7 +320,10 @@ fn joining_node_refuses_no_initial_member() {
     trio.advance(LONG);
     assert_eq!(trio.replica(1).refused_stores(), []);
     let notes = trio.replica(1).notes().join("\n");
-    assert!(notes.contains("node 3 has not answered; start it"), "{notes}");
+    assert!(
+        notes.contains("node 3 has not answered; start it"),
+        "{notes}"
+    );
 }
 
 /// Node 3 starts last, and the transport reports no connections. The other nodes have queried node 3 in vain, and retry at different times.

@@ -20,7 +20,9 @@ const REFUSALS_MAX: u64 = 40;
 
 /// Returns options with small segments, so that a run rotates many segments.
 fn options() -> FileLogConfig {
-    FileLogConfig::default().segment_bytes(16 << 10).inline(true)
+    FileLogConfig::default()
+        .segment_bytes(16 << 10)
+        .inline(true)
 }
 
 /// One node's disk.
@@ -35,7 +37,11 @@ pub(crate) struct Files {
 impl Files {
     /// Creates an empty disk whose randomness is determined by `seed`.
     pub(crate) fn new(seed: u64) -> Self {
-        Self { disk: SimulatedDisk::new(seed), plan: FaultPlan::default(), older: None }
+        Self {
+            disk: SimulatedDisk::new(seed),
+            plan: FaultPlan::default(),
+            older: None,
+        }
     }
 
     /// Replaces the files with the backup. Returns false if there is no backup.
@@ -46,11 +52,18 @@ impl Files {
     /// Corrupts a random position in the used part of a random segment.
     fn damage(&self, fault: DiskFault, rng: &mut Random) -> bool {
         let names = self.disk.names(DIRECTORY);
-        let logs: Vec<&String> =
-            names.iter().filter(|name| name.split_once('.').is_some_and(|(_, kind)| kind == "wal")).collect();
-        let Some(name) = rng.pick(&logs) else { return false };
+        let logs: Vec<&String> = names
+            .iter()
+            .filter(|name| name.split_once('.').is_some_and(|(_, kind)| kind == "wal"))
+            .collect();
+        let Some(name) = rng.pick(&logs) else {
+            return false;
+        };
         let file = format!("{DIRECTORY}/{name}");
-        let Some(used) = self.disk.bytes(&file).and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0))
+        let Some(used) = self
+            .disk
+            .bytes(&file)
+            .and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0))
         else {
             return false;
         };
@@ -69,13 +82,18 @@ impl Files {
 
     fn schedule_error(&self, kind: ErrorKind, rng: &mut Random) {
         let fail_at = Some((self.disk.counts().operations + 1 + rng.below(4), kind));
-        self.disk.set_faults(Faults { fail_at, ..Faults::default() });
+        self.disk.set_faults(Faults {
+            fail_at,
+            ..Faults::default()
+        });
     }
 }
 
 impl fmt::Debug for Files {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Files").field(&self.disk.names(DIRECTORY)).finish()
+        f.debug_tuple("Files")
+            .field(&self.disk.names(DIRECTORY))
+            .finish()
     }
 }
 
@@ -84,7 +102,12 @@ impl Medium for Files {
 
     fn open(&mut self) -> Result<FileLog, StorageError> {
         // A copy can be detected only once the log has written its `PLACE` file, by which it detects copies of its directory.
-        if self.disk.names(DIRECTORY).iter().any(|name| name == "PLACE") {
+        if self
+            .disk
+            .names(DIRECTORY)
+            .iter()
+            .any(|name| name == "PLACE")
+        {
             self.older = Some(self.disk.copied(self.disk.counts().operations));
         }
         FileLog::open_in_with_config(self.plan.over(self.disk.folder(DIRECTORY)), options())
@@ -92,7 +115,10 @@ impl Medium for Files {
 
     fn let_power_fail_after(&mut self, operations: u64) {
         let power_off_at = Some(self.disk.counts().operations + 1 + operations);
-        self.disk.set_faults(Faults { power_off_at, ..Faults::default() });
+        self.disk.set_faults(Faults {
+            power_off_at,
+            ..Faults::default()
+        });
     }
 
     fn crash(&mut self) {
@@ -108,14 +134,23 @@ impl Medium for Files {
             DiskFault::Error => self.schedule_error(ErrorKind::Other, rng),
             DiskFault::Full => self.schedule_error(ErrorKind::StorageFull, rng),
             DiskFault::FailedRead => {
-                self.plan.fail(Operation::Read, 1 + rng.below(4), Failure::Error(ErrorKind::Other));
+                self.plan.fail(
+                    Operation::Read,
+                    1 + rng.below(4),
+                    Failure::Error(ErrorKind::Other),
+                );
             }
             DiskFault::ShortWrite => {
-                self.plan.fail(Operation::Write, 1 + rng.below(4), Failure::ShortWrite(ErrorKind::Other));
+                self.plan.fail(
+                    Operation::Write,
+                    1 + rng.below(4),
+                    Failure::ShortWrite(ErrorKind::Other),
+                );
             }
             DiskFault::StaysFull => {
                 let refusals = 1 + rng.below(REFUSALS_MAX);
-                self.plan.set_room_for_a_while(rng.below(FREE_BYTES_MAX), refusals);
+                self.plan
+                    .set_room_for_a_while(rng.below(FREE_BYTES_MAX), refusals);
             }
             DiskFault::FlippedBit | DiskFault::ZeroedSector => return self.damage(fault, rng),
             DiskFault::RolledBack => return self.roll_back(),

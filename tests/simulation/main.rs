@@ -23,7 +23,9 @@ const SEEDS_MAX: u64 = 500;
 
 /// Returns the time budget for one engine's sample: `QUORATE_SECONDS`, or 20 s by default.
 fn time() -> Duration {
-    let seconds = std::env::var("QUORATE_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
+    let seconds = std::env::var("QUORATE_SECONDS")
+        .ok()
+        .and_then(|seconds| seconds.parse().ok());
     Duration::from_secs(seconds.unwrap_or(20))
 }
 
@@ -32,7 +34,11 @@ fn in_model<E: Engine>(plan: &Plan) -> Report {
 }
 
 fn on_files<E: Engine>(plan: &Plan) -> Report {
-    finish::<E>(Run::of(*plan).on(|_, seed| files::Files::new(seed)), plan, " --files")
+    finish::<E>(
+        Run::of(*plan).on(|_, seed| files::Files::new(seed)),
+        plan,
+        " --files",
+    )
 }
 
 fn finish<E: Engine>(mut run: Run, plan: &Plan, option: &str) -> Report {
@@ -45,7 +51,12 @@ fn finish<E: Engine>(mut run: Run, plan: &Plan, option: &str) -> Report {
 }
 
 fn plan(seed: u64, steps: u64) -> Plan {
-    Plan { seed, steps, nodes: None, faults: None }
+    Plan {
+        seed,
+        steps,
+        nodes: None,
+        faults: None,
+    }
 }
 
 /// Runs at least `SEEDS_MIN` seeds, and checks coverage. Samples share the processors, so only that number of seeds is guaranteed.
@@ -54,13 +65,19 @@ fn sample<E: Engine>() {
     let (mut seeds, mut steps, mut checks, mut simulated) = (0, 0, 0, Duration::ZERO);
     let mut counts = BTreeMap::new();
     let lacks = |counts: &_| absent(counts, E::CAPABILITIES, cfg!(feature = "file"));
-    while seeds < SEEDS_MIN || begin.elapsed() < time() || (seeds < SEEDS_MAX && !lacks(&counts).is_empty()) {
+    while seeds < SEEDS_MIN
+        || begin.elapsed() < time()
+        || (seeds < SEEDS_MAX && !lacks(&counts).is_empty())
+    {
         // A member that lost a disk needs time to be added again.
         let mut plan = plan(seeds, if seeds % 20 == 19 { 12_000 } else { 3000 });
         // At the drawn rates, disks are corrupted or wiped too rarely in runs this short.
         let faults = plan.faults();
         plan.faults = match seeds % 20 {
-            9 => Some(Faults { disk_damage_every_ms: 1000, ..faults }),
+            9 => Some(Faults {
+                disk_damage_every_ms: 1000,
+                ..faults
+            }),
             15 => Some(Faults {
                 disk_damage_every_ms: 1000,
                 change_every_ms: 0,
@@ -68,15 +85,27 @@ fn sample<E: Engine>() {
                 ..faults
             }),
             // A disk is wiped early, which leaves time to add its node again.
-            19 => Some(Faults { disk_wipe_every_ms: 500, change_every_ms: 0, down_max_ms: 200, ..faults }),
+            19 => Some(Faults {
+                disk_wipe_every_ms: 500,
+                change_every_ms: 0,
+                down_max_ms: 200,
+                ..faults
+            }),
             _ => None,
         };
-        let report = if seeds % 2 == 0 { in_model::<E>(&plan) } else { on_files::<E>(&plan) };
+        let report = if seeds % 2 == 0 {
+            in_model::<E>(&plan)
+        } else {
+            on_files::<E>(&plan)
+        };
         seeds += 1;
         steps += report.steps;
         checks += report.checks;
         simulated += report.simulated;
-        report.counts.iter().for_each(|(what, count)| *counts.entry(*what).or_default() += count);
+        report
+            .counts
+            .iter()
+            .for_each(|(what, count)| *counts.entry(*what).or_default() += count);
     }
     let hours = simulated.as_secs_f64() / 3600.0;
     println!(
@@ -84,15 +113,32 @@ fn sample<E: Engine>() {
         E::NAME
     );
     let absent = lacks(&counts);
-    assert!(absent.is_empty(), "coverage marks without a hit: {absent:?}");
+    assert!(
+        absent.is_empty(),
+        "coverage marks without a hit: {absent:?}"
+    );
 }
 
 fn same_seed_gives_same_trace<E: Engine>() {
     for seed in 0..10 {
-        let (one, two) = (in_model::<E>(&plan(seed, 2000)), in_model::<E>(&plan(seed, 2000)));
-        assert_eq!((one.trace, one.steps, one.checks), (two.trace, two.steps, two.checks), "seed {seed}");
-        let (one, two) = (on_files::<E>(&plan(seed, 500)), on_files::<E>(&plan(seed, 500)));
-        assert_eq!((one.trace, one.steps, one.checks), (two.trace, two.steps, two.checks), "seed {seed}");
+        let (one, two) = (
+            in_model::<E>(&plan(seed, 2000)),
+            in_model::<E>(&plan(seed, 2000)),
+        );
+        assert_eq!(
+            (one.trace, one.steps, one.checks),
+            (two.trace, two.steps, two.checks),
+            "seed {seed}"
+        );
+        let (one, two) = (
+            on_files::<E>(&plan(seed, 500)),
+            on_files::<E>(&plan(seed, 500)),
+        );
+        assert_eq!(
+            (one.trace, one.steps, one.checks),
+            (two.trace, two.steps, two.checks),
+            "seed {seed}"
+        );
     }
 }
 
@@ -107,20 +153,48 @@ fn node_after_long_downtime_restores_snapshot<E: Engine>() {
         ..Faults::none()
     };
     let restored = |seed| {
-        let report = in_model::<E>(&Plan { seed, steps: 6000, nodes: Some(3), faults: Some(faults) });
-        report.counts.get("snapshots restored").copied().unwrap_or_default()
+        let report = in_model::<E>(&Plan {
+            seed,
+            steps: 6000,
+            nodes: Some(3),
+            faults: Some(faults),
+        });
+        report
+            .counts
+            .get("snapshots restored")
+            .copied()
+            .unwrap_or_default()
     };
-    assert!((0..15).map(restored).sum::<u64>() > 0, "no snapshot was ever needed: the test is vacuous");
+    assert!(
+        (0..15).map(restored).sum::<u64>() > 0,
+        "no snapshot was ever needed: the test is vacuous"
+    );
 }
 
 /// Corruption after a clean shutdown must be detected, even if an I/O error was pending at the shutdown.
 fn corruption_after_clean_shutdown_is_refused<E: Engine>() {
-    let faults = Faults { disk_error_every_ms: 300, disk_damage_every_ms: 1000, ..Faults::none() };
-    let refused = |seed| {
-        let report = on_files::<E>(&Plan { seed, steps: 1500, nodes: Some(3), faults: Some(faults) });
-        report.counts.get("damaged disks refused").copied().unwrap_or_default()
+    let faults = Faults {
+        disk_error_every_ms: 300,
+        disk_damage_every_ms: 1000,
+        ..Faults::none()
     };
-    assert!((0..20).map(refused).sum::<u64>() > 0, "nothing was ever refused: the test is vacuous");
+    let refused = |seed| {
+        let report = on_files::<E>(&Plan {
+            seed,
+            steps: 1500,
+            nodes: Some(3),
+            faults: Some(faults),
+        });
+        report
+            .counts
+            .get("damaged disks refused")
+            .copied()
+            .unwrap_or_default()
+    };
+    assert!(
+        (0..20).map(refused).sum::<u64>() > 0,
+        "nothing was ever refused: the test is vacuous"
+    );
 }
 
 /// Without faults, every request has a known outcome.
@@ -128,9 +202,17 @@ fn healthy_cluster_has_no_unknown_outcome<E: Engine>() {
     let mut faults = Faults::none();
     faults.network.delay_max_us = faults.network.delay_min_us; // forwarded requests keep their order
     for seed in 0..8 {
-        let plan = Plan { faults: Some(faults), ..plan(seed, 4000) };
-        let counts = run::<E>(plan).unwrap_or_else(|failed| panic!("seed {seed}: {:?}", failed.0)).counts;
-        assert!(!counts.contains_key("outcomes unknown"), "seed {seed}: {counts:?}");
+        let plan = Plan {
+            faults: Some(faults),
+            ..plan(seed, 4000)
+        };
+        let counts = run::<E>(plan)
+            .unwrap_or_else(|failed| panic!("seed {seed}: {:?}", failed.0))
+            .counts;
+        assert!(
+            !counts.contains_key("outcomes unknown"),
+            "seed {seed}: {counts:?}"
+        );
         assert!(counts["writes answered"] > 100);
     }
 }

@@ -13,7 +13,8 @@ pub(crate) fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + u
     let faults = plan.faults();
     let mut rng = Random::new(plan.seed).stream("engine options", 0);
     // Leases need the same timing on all members, and a bound on clock drift.
-    let lease_drift_ppm_max = (faults.retime_one_in == 0).then_some(faults.drift_max_permille as u32 * 1000);
+    let lease_drift_ppm_max =
+        (faults.retime_one_in == 0).then_some(faults.drift_max_permille as u32 * 1000);
     let priorities = if rng.one_in(3) { 3 } else { 1 };
     let window = [4, 32, 1024][Random::new(plan.seed).stream("window", 0).below(3) as usize];
     move |_| {
@@ -25,7 +26,11 @@ pub(crate) fn of<E: Engine>(plan: &Plan) -> impl FnMut(NodeId) -> E::Options + u
 }
 
 /// Sets the options that the engine supports.
-#[allow(unused_variables, clippy::needless_pass_by_ref_mut, reason = "not every engine is compiled in")]
+#[allow(
+    unused_variables,
+    clippy::needless_pass_by_ref_mut,
+    reason = "not every engine is compiled in"
+)]
 fn set(options: &mut dyn Any, lease_drift_ppm_max: Option<u32>, priority: u8, window: u64) {
     #[cfg(feature = "raft")]
     if let Some(raft) = options.downcast_mut::<quorate::config::RaftConfig>() {

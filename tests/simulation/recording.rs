@@ -8,7 +8,12 @@ use testkit::simulator::{Plan, Run};
 use tests::browser::Browser;
 
 fn recorded(seed: u64, events_max: usize) -> (Run, testkit::simulator::Report) {
-    let plan = Plan { seed, steps: 5_000, nodes: Some(3), faults: None };
+    let plan = Plan {
+        seed,
+        steps: 5_000,
+        nodes: Some(3),
+        faults: None,
+    };
     let mut run = Run::of(plan).recording(Recording::keeping(events_max));
     let report = run.go::<Raft>().expect("the run violates no property");
     (run, report)
@@ -18,10 +23,18 @@ fn recorded(seed: u64, events_max: usize) -> (Run, testkit::simulator::Report) {
 #[ignore = "takes long"]
 fn recording_leaves_run_unchanged() {
     for seed in 0..4 {
-        let plan = Plan { seed, steps: 5_000, nodes: Some(3), faults: None };
+        let plan = Plan {
+            seed,
+            steps: 5_000,
+            nodes: Some(3),
+            faults: None,
+        };
         let plain = testkit::simulator::run::<Raft>(plan).unwrap();
         let (run, report) = recorded(seed, 1_000);
-        assert_eq!((plain.trace, plain.steps, plain.counts), (report.trace, report.steps, report.counts));
+        assert_eq!(
+            (plain.trace, plain.steps, plain.counts),
+            (report.trace, report.steps, report.counts)
+        );
         assert_eq!(run.recorded.unwrap().events().len(), 1_000);
     }
 }
@@ -31,13 +44,26 @@ fn recording_contains_every_send_and_drop() {
     let (run, report) = recorded(1, usize::MAX);
     let recording = run.recorded.unwrap();
     assert_eq!(recording.left_out(), 0);
-    let count = |kind| recording.events().filter(|event| event.kind == kind).count() as u64;
+    let count = |kind| {
+        recording
+            .events()
+            .filter(|event| event.kind == kind)
+            .count() as u64
+    };
     assert_eq!(count(Kind::Send), report.network.sent);
-    let lost = report.network.cut + report.network.lost + report.network.overflowed + report.network.broken;
+    let lost = report.network.cut
+        + report.network.lost
+        + report.network.overflowed
+        + report.network.broken;
     assert!(count(Kind::Drop) >= lost);
     assert!(count(Kind::Receive) > 0 && count(Kind::Commit) > 0 && count(Kind::Apply) > 0);
     assert_eq!(count(Kind::Partition), report.network.partitions);
-    assert!(recording.events().zip(recording.events().skip(1)).all(|(one, next)| one.at <= next.at));
+    assert!(
+        recording
+            .events()
+            .zip(recording.events().skip(1))
+            .all(|(one, next)| one.at <= next.at)
+    );
 }
 
 /// JavaScript helpers that simulate a user's clicks and keystrokes.
@@ -57,14 +83,31 @@ fn run(browser: &mut Browser, recording: &Recording, script: &str) -> Value {
 #[test]
 fn page_opens_at_violation_and_escapes_text() {
     let test = "page_opens_at_violation_and_escapes_text";
-    let Some(mut browser) = Browser::start(test) else { return };
+    let Some(mut browser) = Browser::start(test) else {
+        return;
+    };
     let hostile = "</script><img src=x onerror=alert(1)><!-- & entry #7 \u{2028}";
     let mut recording = Recording::default();
     recording.entitle(hostile, hostile);
     recording.push(Event::new(5, Kind::Start).on(NodeId(1)).saying("starts"));
-    recording.push(Event::new(10, Kind::Send).on(NodeId(1)).with(NodeId(2)).numbered(1).saying(hostile));
-    recording.push(Event::new(20, Kind::Receive).on(NodeId(2)).with(NodeId(1)).numbered(1));
-    recording.push(Event::new(30, Kind::Violation).on(NodeId(2)).saying(format!("a rule: {hostile}")));
+    recording.push(
+        Event::new(10, Kind::Send)
+            .on(NodeId(1))
+            .with(NodeId(2))
+            .numbered(1)
+            .saying(hostile),
+    );
+    recording.push(
+        Event::new(20, Kind::Receive)
+            .on(NodeId(2))
+            .with(NodeId(1))
+            .numbered(1),
+    );
+    recording.push(
+        Event::new(30, Kind::Violation)
+            .on(NodeId(2))
+            .saying(format!("a rule: {hostile}")),
+    );
     let script = r#"
         return [document.title, text("rule"), text("seen"), text("now"), document.images.length,
             button("entries", "Follow entry 7") !== undefined];"#;
@@ -78,10 +121,17 @@ fn page_opens_at_violation_and_escapes_text() {
 
 #[test]
 fn page_supports_navigation_and_filters() {
-    let Some(mut browser) = Browser::start("page_supports_navigation_and_filters") else { return };
+    let Some(mut browser) = Browser::start("page_supports_navigation_and_filters") else {
+        return;
+    };
     let (run_, _) = recorded(1, 20_000);
     let recording = run_.recorded.unwrap();
-    let count = |kinds: &[Kind]| recording.events().filter(|event| kinds.contains(&event.kind)).count();
+    let count = |kinds: &[Kind]| {
+        recording
+            .events()
+            .filter(|event| kinds.contains(&event.kind))
+            .count()
+    };
     let messages = count(&[Kind::Send, Kind::Receive, Kind::Drop]);
     let script = r#"
         const count = () => Number(text("count").split(" ")[0].replaceAll(",", ""));

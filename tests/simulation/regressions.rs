@@ -12,12 +12,19 @@ fn with_original_faults(seed: u64, steps: u64) -> Plan {
 
 /// Returns the plan of a seed that failed before the kinds `retirements`, `rare-disk-errors` and `kept-logs` existed.
 fn before_retirements(seed: u64, steps: u64) -> Plan {
-    without(seed, steps, &["retirements", "rare-disk-errors", "kept-logs"])
+    without(
+        seed,
+        steps,
+        &["retirements", "rare-disk-errors", "kept-logs"],
+    )
 }
 
 fn without(seed: u64, steps: u64, kinds: &[&str]) -> Plan {
     let plan = plan(seed, steps);
-    Plan { faults: Some(kinds.iter().copied().fold(plan.faults(), Faults::without)), ..plan }
+    Plan {
+        faults: Some(kinds.iter().copied().fold(plan.faults(), Faults::without)),
+        ..plan
+    }
 }
 
 fn with_default_options<E: Engine>(plan: &Plan) -> Report {
@@ -67,7 +74,9 @@ mod raft {
 
     #[test]
     fn reads_queued_without_leader_cause_no_busy_loop() {
-        assert!(with_default_options::<quorate::Raft>(&with_original_faults(3, 5000)).steps < 100_000);
+        assert!(
+            with_default_options::<quorate::Raft>(&with_original_faults(3, 5000)).steps < 100_000
+        );
     }
 }
 

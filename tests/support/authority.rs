@@ -24,7 +24,10 @@ impl Authority {
         adjust(&mut params);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.distinguished_name.push(DnType::CommonName, name);
-        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key")).expect("an authority"))
+        Self(
+            CertifiedIssuer::self_signed(params, KeyPair::generate().expect("a key"))
+                .expect("an authority"),
+        )
     }
 
     /// Returns the authority's own certificate.
@@ -38,11 +41,22 @@ impl Authority {
     }
 
     /// Returns a certificate for `names`, and its private key. `adjust` changes the parameters before signing.
-    pub fn issue_with(&self, names: &[&str], adjust: impl FnOnce(&mut CertificateParams)) -> [Vec<u8>; 2] {
+    pub fn issue_with(
+        &self,
+        names: &[&str],
+        adjust: impl FnOnce(&mut CertificateParams),
+    ) -> [Vec<u8>; 2] {
         let names: Vec<_> = names.iter().map(ToString::to_string).collect();
         let mut params = CertificateParams::new(names).expect("valid names");
         adjust(&mut params);
         let key = KeyPair::generate().expect("a key");
-        [params.signed_by(&key, &self.0).expect("a certificate").pem().into(), key.serialize_pem().into()]
+        [
+            params
+                .signed_by(&key, &self.0)
+                .expect("a certificate")
+                .pem()
+                .into(),
+            key.serialize_pem().into(),
+        ]
     }
 }

@@ -30,11 +30,25 @@ impl Process {
     pub fn start(arguments: impl IntoIterator<Item = String>) -> Result<Self, Failure> {
         let mut command = Command::new(env::current_exe()?);
         command.arg(CHILD_FLAG).args(arguments);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
-        let requests = child.stdin.take().ok_or("the child's standard input is not a pipe")?;
-        let responses =
-            BufReader::new(child.stdout.take().ok_or("the child's standard output is not a pipe")?);
-        Ok(Self { child, requests, responses })
+        let mut child = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let requests = child
+            .stdin
+            .take()
+            .ok_or("the child's standard input is not a pipe")?;
+        let responses = BufReader::new(
+            child
+                .stdout
+                .take()
+                .ok_or("the child's standard output is not a pipe")?,
+        );
+        Ok(Self {
+            child,
+            requests,
+            responses,
+        })
     }
 
     /// Starts a child process, and waits for its first response.
@@ -61,7 +75,10 @@ impl Process {
         T::Err: std::error::Error + Send + Sync + 'static,
     {
         let response = self.ask(request)?;
-        response.split(' ').map(|number| number.parse().map_err(Failure::from)).collect()
+        response
+            .split(' ')
+            .map(|number| number.parse().map_err(Failure::from))
+            .collect()
     }
 
     /// Resets the kernel's record of the peak resident memory, `VmHWM:`. See "clear_refs" in proc(5).
@@ -96,7 +113,12 @@ pub fn arguments() -> Option<Vec<String>> {
 /// Returns a channel with the requests that this child process reads from its standard input.
 pub fn requests() -> UnboundedReceiver<String> {
     let (sender, requests) = unbounded_channel();
-    thread::spawn(move || stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
+    thread::spawn(move || {
+        stdin()
+            .lines()
+            .map_while(Result::ok)
+            .try_for_each(|line| sender.send(line))
+    });
     requests
 }
 
@@ -108,7 +130,9 @@ pub fn respond(response: impl Display) {
 /// Parses arguments of the form `ID=ADDRESS`.
 pub fn peers<'a>(arguments: &[&'a str]) -> Result<Vec<(u64, &'a str)>, Failure> {
     let peer = |argument: &&'a str| {
-        let (id, address) = argument.split_once('=').ok_or("a peer must have the form ID=ADDRESS")?;
+        let (id, address) = argument
+            .split_once('=')
+            .ok_or("a peer must have the form ID=ADDRESS")?;
         Ok((id.parse()?, address))
     };
     arguments.iter().map(peer).collect()
@@ -116,7 +140,10 @@ pub fn peers<'a>(arguments: &[&'a str]) -> Result<Vec<(u64, &'a str)>, Failure> 
 
 /// Returns the number after the option `name` on the command line, or `default` if the option is absent.
 pub fn number(name: &str, default: u64) -> Result<u64, Failure> {
-    env::args().skip_while(|argument| argument != name).nth(1).map_or(Ok(default), |value| Ok(value.parse()?))
+    env::args()
+        .skip_while(|argument| argument != name)
+        .nth(1)
+        .map_or(Ok(default), |value| Ok(value.parse()?))
 }
 
 /// Returns a memory field of `/proc/PID/status`, such as `VmRSS:`, in bytes.

@@ -14,7 +14,12 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// The program names under which Chromium is searched in `PATH`.
-const NAMES: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
+const NAMES: [&str; 4] = [
+    "chromium",
+    "chromium-browser",
+    "google-chrome",
+    "google-chrome-stable",
+];
 
 /// A Chromium process with a single page. Dropping the value closes the browser.
 #[derive(Debug)]
@@ -31,8 +36,11 @@ use crate::wait::eventually_blocking;
 
 fn find() -> Option<PathBuf> {
     let directories: Vec<PathBuf> = env::split_paths(&env::var_os("PATH")?).collect();
-    let mut programs =
-        NAMES.iter().flat_map(|name| directories.iter().map(move |directory| directory.join(name)));
+    let mut programs = NAMES.iter().flat_map(|name| {
+        directories
+            .iter()
+            .map(move |directory| directory.join(name))
+    });
     programs.find(|program| program.is_file())
 }
 
@@ -46,7 +54,9 @@ impl Browser {
         let profile = tempfile::tempdir().unwrap();
         // Chromium reads commands from file descriptor 3 and responds on 4. `timeout` ends it if the test hangs.
         let mut command = Command::new("sh");
-        command.args(["-c", r#"exec timeout 300 "$0" "$@" 3<&0 4>&1 1>&2"#]).arg(program);
+        command
+            .args(["-c", r#"exec timeout 300 "$0" "$@" 3<&0 4>&1 1>&2"#])
+            .arg(program);
         command.args([
             "--headless",
             "--remote-debugging-pipe",
@@ -54,15 +64,33 @@ impl Browser {
             "--disable-quic",
             "--no-first-run",
         ]);
-        command.args(["--disable-background-networking", "--disable-component-update", "--disable-sync"]);
+        command.args([
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--disable-sync",
+        ]);
         command.arg(format!("--user-data-dir={}", profile.path().display()));
-        if fs::metadata("/proc/self").is_ok_and(|me| std::os::unix::fs::MetadataExt::uid(&me) == 0) {
+        if fs::metadata("/proc/self").is_ok_and(|me| std::os::unix::fs::MetadataExt::uid(&me) == 0)
+        {
             command.arg("--no-sandbox"); // Chromium refuses to run as root with a sandbox
         }
-        let pipes = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+        let pipes = command
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .stderr(Stdio::null());
         let mut process = pipes.spawn().unwrap();
-        let (to, from) = (process.stdin.take().unwrap(), BufReader::new(process.stdout.take().unwrap()));
-        let mut browser = Self { process, to, from, calls: 0, session: None, profile };
+        let (to, from) = (
+            process.stdin.take().unwrap(),
+            BufReader::new(process.stdout.take().unwrap()),
+        );
+        let mut browser = Self {
+            process,
+            to,
+            from,
+            calls: 0,
+            session: None,
+            profile,
+        };
         let target = browser.call("Target.createTarget", json!({ "url": "about:blank" }));
         let attach_parameters = json!({ "targetId": target["targetId"], "flatten": true });
         let session = browser.call("Target.attachToTarget", attach_parameters);
@@ -92,16 +120,24 @@ impl Browser {
 
     /// Evaluates a JavaScript expression on the page, and returns its value.
     pub fn value(&mut self, expression: &str) -> Value {
-        let asked = json!({ "expression": expression, "returnByValue": true, "awaitPromise": true });
+        let asked =
+            json!({ "expression": expression, "returnByValue": true, "awaitPromise": true });
         let answer = self.call("Runtime.evaluate", asked);
-        assert!(answer["exceptionDetails"].is_null(), "{expression}: {answer}");
+        assert!(
+            answer["exceptionDetails"].is_null(),
+            "{expression}: {answer}"
+        );
         answer["result"]["value"].clone()
     }
 
     /// Waits until the JavaScript expression `condition` is true.
     pub fn wait_for(&mut self, condition: &str) {
         eventually_blocking(condition, || {
-            if self.value(condition) == true { Ok(()) } else { Err(self.value("document.body?.innerText")) }
+            if self.value(condition) == true {
+                Ok(())
+            } else {
+                Err(self.value("document.body?.innerText"))
+            }
         });
     }
 
@@ -121,25 +157,40 @@ impl Browser {
 
     /// Sets the window's width in pixels and the color scheme (`light` or `dark`). Requests reduced motion, so that colors change at once.
     pub fn resize(&mut self, width: u32, scheme: &str) {
-        let size = json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500 });
+        let size =
+            json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 500 });
         self.call("Emulation.setDeviceMetricsOverride", size);
-        let preferences = [("prefers-color-scheme", scheme), ("prefers-reduced-motion", "reduce")];
+        let preferences = [
+            ("prefers-color-scheme", scheme),
+            ("prefers-reduced-motion", "reduce"),
+        ];
         let features = preferences.map(|(name, value)| json!({ "name": name, "value": value }));
-        self.call("Emulation.setEmulatedMedia", json!({ "features": features }));
+        self.call(
+            "Emulation.setEmulatedMedia",
+            json!({ "features": features }),
+        );
     }
 
     /// Saves a screenshot of the whole page in the directory `QUORATE_SCREENSHOTS`, if that variable is set.
     pub fn screenshot(&mut self, name: &str) {
-        let Some(directory) = env::var_os("QUORATE_SCREENSHOTS") else { return };
-        let screenshot = self.call("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
-        let bytes = STANDARD.decode(screenshot["data"].as_str().unwrap()).unwrap();
+        let Some(directory) = env::var_os("QUORATE_SCREENSHOTS") else {
+            return;
+        };
+        let screenshot = self.call(
+            "Page.captureScreenshot",
+            json!({ "captureBeyondViewport": true }),
+        );
+        let bytes = STANDARD
+            .decode(screenshot["data"].as_str().unwrap())
+            .unwrap();
         fs::write(PathBuf::from(directory).join(format!("{name}.png")), bytes).unwrap();
     }
 
     /// Presses and releases the Tab key.
     pub fn press_tab(&mut self) {
         for kind in ["keyDown", "keyUp"] {
-            let event = json!({ "type": kind, "key": "Tab", "code": "Tab", "windowsVirtualKeyCode": 9 });
+            let event =
+                json!({ "type": kind, "key": "Tab", "code": "Tab", "windowsVirtualKeyCode": 9 });
             self.call("Input.dispatchKeyEvent", event);
         }
     }
@@ -149,7 +200,9 @@ impl Drop for Browser {
     fn drop(&mut self) {
         // Unlike a kill, a close request also ends Chromium's child processes.
         self.session = None;
-        let _ = self.to.write_all(b"{\"id\":0,\"method\":\"Browser.close\"}\0");
+        let _ = self
+            .to
+            .write_all(b"{\"id\":0,\"method\":\"Browser.close\"}\0");
         let _ = self.process.wait();
     }
 }

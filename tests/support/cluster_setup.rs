@@ -23,7 +23,8 @@ use crate::selected::Selected;
 use crate::test_cluster::TestCluster;
 
 /// A node builder whose parts a test can still replace.
-pub type NodeBuilder<S, E = Selected, L = MemoryLog, T = LocalTransport> = Builder<S, AutoEngine, E, L, T>;
+pub type NodeBuilder<S, E = Selected, L = MemoryLog, T = LocalTransport> =
+    Builder<S, AutoEngine, E, L, T>;
 
 /// The engine `E`, the options, the logs and the network of a cluster.
 ///
@@ -53,7 +54,9 @@ impl<E> ClusterSetup<E> {
             members: members.into_iter().collect(),
             config: NodeConfig::default(),
             network: network.clone(),
-            root: Rc::new(LazyCell::new(|| tempfile::tempdir().expect("a temporary directory"))),
+            root: Rc::new(LazyCell::new(|| {
+                tempfile::tempdir().expect("a temporary directory")
+            })),
             log: |_| MemoryLog::new(),
             transport: Rc::new(move |id| network.transport(id)),
             engine: PhantomData,
@@ -85,14 +88,33 @@ impl<E, L, T> ClusterSetup<E, L, T> {
     #[cfg(feature = "file")]
     pub fn for_hosts_on_files(self) -> ClusterSetup<E, SharedFileLog, T> {
         self.logs(|path| {
-            SharedFileLog::open_with_config(path, short_segments()).expect("the directory is unlocked")
+            SharedFileLog::open_with_config(path, short_segments())
+                .expect("the directory is unlocked")
         })
     }
 
     /// Calls `log` with the directory of each node or host that starts.
     pub fn logs<L2>(self, log: fn(&Path) -> L2) -> ClusterSetup<E, L2, T> {
-        let Self { name, members, config, network, root, transport, engine, .. } = self;
-        ClusterSetup { name, members, config, network, root, log, transport, engine }
+        let Self {
+            name,
+            members,
+            config,
+            network,
+            root,
+            transport,
+            engine,
+            ..
+        } = self;
+        ClusterSetup {
+            name,
+            members,
+            config,
+            network,
+            root,
+            log,
+            transport,
+            engine,
+        }
     }
 
     /// Connects the initial members over TCP.
@@ -104,13 +126,35 @@ impl<E, L, T> ClusterSetup<E, L, T> {
 
     /// Calls `transport` with the ID of each node that starts.
     pub fn transports<T2>(self, transport: impl Fn(u64) -> T2 + 'static) -> ClusterSetup<E, L, T2> {
-        let Self { name, members, config, network, root, log, engine, .. } = self;
-        ClusterSetup { name, members, config, network, root, log, transport: Rc::new(transport), engine }
+        let Self {
+            name,
+            members,
+            config,
+            network,
+            root,
+            log,
+            engine,
+            ..
+        } = self;
+        ClusterSetup {
+            name,
+            members,
+            config,
+            network,
+            root,
+            log,
+            transport: Rc::new(transport),
+            engine,
+        }
     }
 
     /// Describes another cluster with the same options, network and [`root`](Self::root).
     #[must_use]
-    pub fn other_cluster(&self, name: &'static str, members: impl IntoIterator<Item = u64>) -> Self {
+    pub fn other_cluster(
+        &self,
+        name: &'static str,
+        members: impl IntoIterator<Item = u64>,
+    ) -> Self {
         Self {
             name,
             members: members.into_iter().collect(),
@@ -144,13 +188,22 @@ impl<E, L, T> ClusterSetup<E, L, T> {
     }
 
     /// Returns a builder for node `id` on `log`. It does not open the node's own data directory.
-    pub fn builder_on<S: StateMachine, L2>(&self, id: u64, machine: S, log: L2) -> NodeBuilder<S, E, L2, T> {
+    pub fn builder_on<S: StateMachine, L2>(
+        &self,
+        id: u64,
+        machine: S,
+        log: L2,
+    ) -> NodeBuilder<S, E, L2, T> {
         let builder = Node::builder(self.name, id, self.members.clone(), machine)
             .engine()
             .config(self.config.clone())
             .storage(log)
             .transport((self.transport)(id));
-        if self.members.contains(&id) { builder } else { builder.join() }
+        if self.members.contains(&id) {
+            builder
+        } else {
+            builder.join()
+        }
     }
 }
 
@@ -162,7 +215,8 @@ impl<E: EngineChoice + 'static, L: LogStorage, T: Transport> ClusterSetup<E, L, 
 
     /// Starts the initial members. Each start of a node calls `machine`.
     pub fn start<S: StateMachine>(&self, machine: impl Fn() -> S + 'static) -> TestCluster<S> {
-        self.start_with(move |setup, id| setup.builder(id, machine())).expect("the nodes start")
+        self.start_with(move |setup, id| setup.builder(id, machine()))
+            .expect("the nodes start")
     }
 
     /// Starts the initial members. Each start of a node calls `builder` with this setup and the node's ID.
@@ -179,8 +233,12 @@ impl<E: EngineChoice + 'static, L: LogStorage, T: Transport> ClusterSetup<E, L, 
 impl<E: EngineChoice, L: GroupStorage, T: Transport> ClusterSetup<E, L, T> {
     /// Returns a builder for host `id`, whose groups have the options of this setup.
     pub fn host_builder(&self, id: u64) -> HostBuilder<AutoEngine, E, L, T> {
-        let builder = Host::builder(self.name, id).engine().group_config(self.config.clone());
-        builder.storage(self.log(id)).transport((self.transport)(id))
+        let builder = Host::builder(self.name, id)
+            .engine()
+            .group_config(self.config.clone());
+        builder
+            .storage(self.log(id))
+            .transport((self.transport)(id))
     }
 
     /// Starts host `id`.

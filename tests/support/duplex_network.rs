@@ -22,7 +22,10 @@ pub struct DuplexNetwork(Arc<Mutex<BTreeMap<String, Accept>>>);
 impl DuplexNetwork {
     /// Passes each later connection to `address` to `accept`.
     pub fn listen(&self, address: &str, accept: impl Fn(End) -> io::Result<()> + Send + 'static) {
-        self.0.lock().expect("no panic").insert(address.to_owned(), Box::new(accept));
+        self.0
+            .lock()
+            .expect("no panic")
+            .insert(address.to_owned(), Box::new(accept));
     }
 
     /// Moves the listener at `old` to `new`. Existing connections stay open.
@@ -36,7 +39,9 @@ impl DuplexNetwork {
     pub fn connect(&self, address: &str) -> io::Result<End> {
         let (near, far) = duplex(CAPACITY_BYTES);
         let listeners = self.0.lock().expect("no panic");
-        listeners.get(address).ok_or(io::ErrorKind::ConnectionRefused)?(BufStream::new(far))?;
+        listeners
+            .get(address)
+            .ok_or(io::ErrorKind::ConnectionRefused)?(BufStream::new(far))?;
         Ok(BufStream::new(near))
     }
 

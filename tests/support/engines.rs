@@ -96,8 +96,12 @@ impl Needs {
             Self::LeadershipTransfer if !capabilities.leadership_transfer => {
                 Some("it cannot transfer leadership")
             }
-            Self::MembershipChange if !capabilities.membership_change => Some("its members are fixed"),
-            Self::Nothing | Self::Leader | Self::LeadershipTransfer | Self::MembershipChange => None,
+            Self::MembershipChange if !capabilities.membership_change => {
+                Some("its members are fixed")
+            }
+            Self::Nothing | Self::Leader | Self::LeadershipTransfer | Self::MembershipChange => {
+                None
+            }
         }
     }
 }
@@ -114,7 +118,12 @@ pub fn can_take<E: Engine>(test: &str, needs: Needs) -> bool {
 }
 
 #[track_caller]
-pub(crate) fn is_capable(engine: EngineName, capabilities: Capabilities, test: &str, needs: Needs) -> bool {
+pub(crate) fn is_capable(
+    engine: EngineName,
+    capabilities: Capabilities,
+    test: &str,
+    needs: Needs,
+) -> bool {
     let lack = needs.lack(capabilities);
     match lack {
         None => println!("engine {engine}"),
@@ -122,7 +131,10 @@ pub(crate) fn is_capable(engine: EngineName, capabilities: Capabilities, test: &
     }
     let skipped = format!("{}, {engine}: {test}: ", suite());
     let listed = SKIPS.lines().find_map(|line| line.strip_prefix(&skipped));
-    assert_eq!(lack, listed, "{skipped}tests/skips.txt disagrees; add or remove that line");
+    assert_eq!(
+        lack, listed,
+        "{skipped}tests/skips.txt disagrees; add or remove that line"
+    );
     lack.is_none()
 }
 
@@ -131,5 +143,7 @@ pub(crate) fn is_capable(engine: EngineName, capabilities: Capabilities, test: &
 fn suite() -> &'static str {
     let directories = Path::new(Location::caller().file()).iter();
     let suite = directories.skip_while(|name| *name != "tests").nth(1);
-    suite.and_then(OsStr::to_str).expect("the caller is in a suite")
+    suite
+        .and_then(OsStr::to_str)
+        .expect("the caller is in a suite")
 }

@@ -51,12 +51,20 @@ impl LogStorage for FaultyLog {
     }
 
     fn room(&self) -> DiskSpace {
-        if self.1.used_percent.load(Relaxed) == 100 { DiskSpace::Scarce } else { DiskSpace::Ample }
+        if self.1.used_percent.load(Relaxed) == 100 {
+            DiskSpace::Scarce
+        } else {
+            DiskSpace::Ample
+        }
     }
 
     fn check_health(&self, findings: &mut Findings) {
         let free_bytes = (100 - self.1.used_percent.load(Relaxed)) * (10 << 20);
-        findings.disk = Some(DiskUsage { data_bytes: 0, free_bytes, capacity_bytes: 1000 << 20 });
+        findings.disk = Some(DiskUsage {
+            data_bytes: 0,
+            free_bytes,
+            capacity_bytes: 1000 << 20,
+        });
     }
 
     fn reader(&self) -> Self::Reader {

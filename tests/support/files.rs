@@ -12,7 +12,11 @@ pub fn copy_directory(from: &Path, to: &Path) {
         if source.is_dir() {
             copy_directory(&source, &target);
         } else if let Err(error) = fs::copy(&source, target) {
-            assert!(!source.exists(), "cannot copy {}: {error}", source.display());
+            assert!(
+                !source.exists(),
+                "cannot copy {}: {error}",
+                source.display()
+            );
         }
     }
 }
@@ -20,17 +24,30 @@ pub fn copy_directory(from: &Path, to: &Path) {
 /// Inverts a byte of a file in place, so that a running node can keep using the file.
 pub fn flip_byte(path: &Path, offset: u64) {
     let byte = fs::read(path).expect("the file exists")[offset as usize];
-    let mut file = fs::File::options().write(true).open(path).expect("the file is writable");
-    file.seek(SeekFrom::Start(offset)).and_then(|_| file.write_all(&[!byte])).expect("the byte is written");
+    let mut file = fs::File::options()
+        .write(true)
+        .open(path)
+        .expect("the file is writable");
+    file.seek(SeekFrom::Start(offset))
+        .and_then(|_| file.write_all(&[!byte]))
+        .expect("the byte is written");
 }
 
 /// Inverts the first byte of `needle` in the log segment that has it. Returns the segment's path.
 pub fn flip_in_segment(directory: &Path, needle: &[u8]) -> PathBuf {
-    let paths = fs::read_dir(directory).expect("the directory exists").flatten().map(|entry| entry.path());
-    let found = paths.filter(|path| path.extension().is_some_and(|it| it == "wal")).find_map(|path| {
-        let offset = fs::read(&path).ok()?.windows(needle.len()).position(|window| window == needle)?;
-        Some((path, offset as u64))
-    });
+    let paths = fs::read_dir(directory)
+        .expect("the directory exists")
+        .flatten()
+        .map(|entry| entry.path());
+    let found = paths
+        .filter(|path| path.extension().is_some_and(|it| it == "wal"))
+        .find_map(|path| {
+            let offset = fs::read(&path)
+                .ok()?
+                .windows(needle.len())
+                .position(|window| window == needle)?;
+            Some((path, offset as u64))
+        });
     let (path, offset) = found.expect("a segment has the bytes");
     flip_byte(&path, offset);
     path

@@ -10,8 +10,10 @@ use crate::wait::Wait;
 pub fn send(address: &str, request: &str, headers: &str, body: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Wait::DEFAULT.timeout))?;
-    let headers =
-        format!("Host: localhost\r\nConnection: close\r\nContent-Length: {}\r\n{headers}", body.len());
+    let headers = format!(
+        "Host: localhost\r\nConnection: close\r\nContent-Length: {}\r\n{headers}",
+        body.len()
+    );
     stream.write_all(format!("{request} HTTP/1.1\r\n{headers}\r\n{body}").as_bytes())?;
     io::read_to_string(stream)
 }
@@ -23,12 +25,22 @@ pub fn get(address: &str, path: &str) -> io::Result<String> {
 
 /// Returns the whole response to a GET of `path` with a bearer token.
 pub fn get_with_token(address: &str, path: &str, token: &str) -> io::Result<String> {
-    send(address, &format!("GET {path}"), &format!("Authorization: Bearer {token}\r\n"), "")
+    send(
+        address,
+        &format!("GET {path}"),
+        &format!("Authorization: Bearer {token}\r\n"),
+        "",
+    )
 }
 
 /// Returns the status code and the body of a response.
 pub fn status_and_body(response: &str) -> (u16, &str) {
-    let (head, body) = response.split_once("\r\n\r\n").expect("the response has a head");
-    let status = head.split(' ').nth(1).and_then(|status| status.parse().ok());
+    let (head, body) = response
+        .split_once("\r\n\r\n")
+        .expect("the response has a head");
+    let status = head
+        .split(' ')
+        .nth(1)
+        .and_then(|status| status.parse().ok());
     (status.expect("the response has a status code"), body)
 }

@@ -72,14 +72,21 @@ impl<const WANTS_MEMBERS: bool> StateMachine for Jobs<WANTS_MEMBERS> {
     type Response = Response;
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Response {
-        self.history =
-            self.history.wrapping_mul(31).wrapping_add(at.index.0 ^ at.time.0 ^ u64::from(at.offset));
-        let padding = if let Command::Add(number) = command { number as usize } else { 0 };
+        self.history = self
+            .history
+            .wrapping_mul(31)
+            .wrapping_add(at.index.0 ^ at.time.0 ^ u64::from(at.offset));
+        let padding = if let Command::Add(number) = command {
+            number as usize
+        } else {
+            0
+        };
         match command {
             Command::Add(number) => self.numbers.push(number),
             // Several timers share a time.
             Command::Schedule(after_ms, number) => {
-                self.timers.insert(((at.time.0 + after_ms).next_multiple_of(100), number));
+                self.timers
+                    .insert(((at.time.0 + after_ms).next_multiple_of(100), number));
             }
             Command::Fire(due, number) => {
                 assert!(at.time.0 >= due, "a timer has fired early");
@@ -104,7 +111,9 @@ impl<const WANTS_MEMBERS: bool> StateMachine for Jobs<WANTS_MEMBERS> {
     }
 
     fn next_timer(&self) -> Option<(LogTime, Command)> {
-        self.timers.first().map(|&(due, number)| (LogTime(due), Command::Fire(due, number)))
+        self.timers
+            .first()
+            .map(|&(due, number)| (LogTime(due), Command::Fire(due, number)))
     }
 
     fn members_changed(members: &[Member]) -> Option<Command> {
@@ -218,7 +227,11 @@ impl<const WANTS_MEMBERS: bool> DiskJobs<WANTS_MEMBERS> {
             return Err("the database cannot be opened".into());
         }
         let file = directory.join(FILE);
-        Ok(Self { content: Mutex::new(Self::read(&file)?), file, probe: probe.clone() })
+        Ok(Self {
+            content: Mutex::new(Self::read(&file)?),
+            file,
+            probe: probe.clone(),
+        })
     }
 
     /// Writes a closed database with these numbers to `directory`.
@@ -226,7 +239,13 @@ impl<const WANTS_MEMBERS: bool> DiskJobs<WANTS_MEMBERS> {
         fs::create_dir_all(directory)?;
         Self::write(
             &directory.join(FILE),
-            &(Jobs { numbers: numbers.to_vec(), ..Jobs::default() }, BTreeMap::new()),
+            &(
+                Jobs {
+                    numbers: numbers.to_vec(),
+                    ..Jobs::default()
+                },
+                BTreeMap::new(),
+            ),
         )
     }
 
@@ -240,7 +259,11 @@ impl<const WANTS_MEMBERS: bool> DiskJobs<WANTS_MEMBERS> {
     }
 
     fn read(file: &Path) -> Result<Content<WANTS_MEMBERS>, DiskError> {
-        Ok(if file.exists() { serde_json::from_slice(&fs::read(file)?)? } else { Content::default() })
+        Ok(if file.exists() {
+            serde_json::from_slice(&fs::read(file)?)?
+        } else {
+            Content::default()
+        })
     }
 
     fn write(file: &Path, content: &Content<WANTS_MEMBERS>) -> Result<(), DiskError> {
@@ -287,7 +310,8 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
         if records.is_ok() || self.has(Flaw::NoRollback) {
             content.0 = jobs;
         }
-        let is_kept = |(_, value): &(u32, Vec<u8>)| !value.is_empty() || !self.has(Flaw::DropsEmptyRecords);
+        let is_kept =
+            |(_, value): &(u32, Vec<u8>)| !value.is_empty() || !self.has(Flaw::DropsEmptyRecords);
         content.1.extend(records?.into_iter().filter(is_kept));
         let commits = self.probe.commits.fetch_add(1, SeqCst) + 1;
         if self.has(Flaw::RecordsApart) {
@@ -303,7 +327,11 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
     }
 
     fn flush(&self) -> Result<(), DiskError> {
-        if self.has(Flaw::NoFlush) { Ok(()) } else { Self::write(&self.file, &self.content()) }
+        if self.has(Flaw::NoFlush) {
+            Ok(())
+        } else {
+            Self::write(&self.file, &self.content())
+        }
     }
 
     /// Exports the jobs without the records. The padding makes a transfer take several chunks.
@@ -311,10 +339,17 @@ impl<const WANTS_MEMBERS: bool> DiskStateMachine for DiskJobs<WANTS_MEMBERS> {
         let view = (self.jobs(), BTreeMap::new());
         let file = self.has(Flaw::ExportsFile).then(|| self.file.clone());
         let number = self.probe.exports.fetch_add(1, SeqCst);
-        let padding_bytes = if self.probe.omits_padding.load(SeqCst) { 0 } else { 3 << 20 };
+        let padding_bytes = if self.probe.omits_padding.load(SeqCst) {
+            0
+        } else {
+            3 << 20
+        };
         Ok(Export::new(move |directory| {
             fs::write(directory.join("padding"), vec![number as u8; padding_bytes])?;
-            Self::write(&directory.join(FILE), &file.map_or(Ok(view), |file| Self::read(&file))?)
+            Self::write(
+                &directory.join(FILE),
+                &file.map_or(Ok(view), |file| Self::read(&file))?,
+            )
         }))
     }
 

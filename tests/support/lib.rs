@@ -52,12 +52,17 @@ pub use crate::test_cluster::TestCluster;
 
 /// Returns the root directory of the workspace.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the package is inside the workspace")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .parent()
+        .expect("the package is inside the workspace")
 }
 
 /// Runs `test` on a current-thread runtime. Panics after `seconds`.
 pub fn in_time(seconds: u64, test: impl Future<Output = ()>) {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
     let test = async { tokio::time::timeout(Duration::from_secs(seconds), test).await };
     runtime.block_on(test).expect("the test ends in time");
 }

@@ -10,7 +10,8 @@ use quorate::NodeId;
 use quorate::local::{LocalNetwork, LocalTransport};
 use quorate::storage::Identity;
 use quorate::transport::{
-    ConnectionState, Frame, Lane, PeerConnection, SendError, Transport, TransportError, TransportEvent,
+    ConnectionState, Frame, Lane, PeerConnection, SendError, Transport, TransportError,
+    TransportEvent,
 };
 use tokio::time::{Instant, Sleep, sleep};
 
@@ -49,7 +50,9 @@ impl State {
     }
 
     fn is_open(&self, from: u64, to: u64) -> bool {
-        !self.cut.contains(&(from, to)) && self.running.contains(&from) && self.running.contains(&to)
+        !self.cut.contains(&(from, to))
+            && self.running.contains(&from)
+            && self.running.contains(&to)
     }
 }
 
@@ -61,13 +64,23 @@ impl Links {
 
     /// Creates a network with the same round trip between all nodes. It follows tokio's clock.
     pub fn with_round_trip(nodes: u64, round_trip: Duration) -> Self {
-        Self { network: LocalNetwork::new(), nodes, delay: round_trip / 2, state: Arc::default() }
+        Self {
+            network: LocalNetwork::new(),
+            nodes,
+            delay: round_trip / 2,
+            state: Arc::default(),
+        }
     }
 
     /// Returns the transport of `node`.
     pub fn transport(&self, node: u64) -> LinkedTransport {
         let timer = Box::pin(sleep(Duration::ZERO));
-        LinkedTransport { inner: self.network.transport(node), node, links: self.clone(), timer }
+        LinkedTransport {
+            inner: self.network.transport(node),
+            node,
+            links: self.clone(),
+            timer,
+        }
     }
 
     /// Cuts the link from `from` to `to`.
@@ -93,8 +106,16 @@ impl Links {
     /// Delivers an event to `node`, after the frames in flight.
     pub fn report(&self, node: NodeId, event: TransportEvent) {
         let mut state = self.state();
-        state.port(node.0).events.push_back((Instant::now() + self.delay, event));
-        state.port(node.0).waker.take().into_iter().for_each(Waker::wake);
+        state
+            .port(node.0)
+            .events
+            .push_back((Instant::now() + self.delay, event));
+        state
+            .port(node.0)
+            .waker
+            .take()
+            .into_iter()
+            .for_each(Waker::wake);
     }
 
     /// Drops the frames to `node` that are larger than `bytes_max`, and keeps its connections open.
@@ -110,7 +131,9 @@ impl Links {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no test panics while it holds the lock")
+        self.state
+            .lock()
+            .expect("no test panics while it holds the lock")
     }
 }
 
@@ -131,9 +154,15 @@ impl Transport for LinkedTransport {
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         let mut state = self.links.state();
         state.port(self.node).bytes_sent += frame.len();
-        let is_filtered =
-            state.filtered.iter().any(|(node, bytes_max)| *node == to.0 && frame.len() > *bytes_max);
-        if is_filtered || !state.is_open(self.node, to.0) { Ok(()) } else { self.inner.send(to, lane, frame) }
+        let is_filtered = state
+            .filtered
+            .iter()
+            .any(|(node, bytes_max)| *node == to.0 && frame.len() > *bytes_max);
+        if is_filtered || !state.is_open(self.node, to.0) {
+            Ok(())
+        } else {
+            self.inner.send(to, lane, frame)
+        }
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
@@ -141,13 +170,16 @@ impl Transport for LinkedTransport {
         let port = state.port(self.node);
         port.waker = Some(cx.waker().clone());
         while let Poll::Ready(event) = self.inner.poll_arrival(cx) {
-            port.events.push_back((Instant::now() + self.links.delay, event));
+            port.events
+                .push_back((Instant::now() + self.links.delay, event));
         }
         if let Some((due, _)) = port.events.front().filter(|(due, _)| *due > Instant::now()) {
             self.timer.as_mut().reset(*due);
             ready!(self.timer.as_mut().poll(cx));
         }
-        port.events.pop_front().map_or(Poll::Pending, |(_, event)| Poll::Ready(event))
+        port.events
+            .pop_front()
+            .map_or(Poll::Pending, |(_, event)| Poll::Ready(event))
     }
 
     fn frame_bytes_max(&self) -> usize {
@@ -167,7 +199,10 @@ impl Transport for LinkedTransport {
             calls: state.is_open(peer, self.node),
             refusal: None,
         };
-        (1..=self.links.nodes).filter(|peer| *peer != self.node).map(connection).collect()
+        (1..=self.links.nodes)
+            .filter(|peer| *peer != self.node)
+            .map(connection)
+            .collect()
     }
 }
 

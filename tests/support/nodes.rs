@@ -6,7 +6,12 @@ use crate::wait::eventually;
 
 /// Waits for a warning of `node` that contains `fragment`, and returns the warning.
 pub async fn wait_for_warning<S: StateMachine>(node: &Node<S>, fragment: &str) -> String {
-    let find = async || node.status().notes.into_iter().find(|note| note.contains(fragment));
+    let find = async || {
+        node.status()
+            .notes
+            .into_iter()
+            .find(|note| note.contains(fragment))
+    };
     eventually(fragment, find).await
 }
 

@@ -21,7 +21,10 @@ struct Reserved {
     unused: Range<u16>,
 }
 
-static RESERVED: Mutex<Reserved> = Mutex::new(Reserved { blocks: Vec::new(), unused: 0..0 });
+static RESERVED: Mutex<Reserved> = Mutex::new(Reserved {
+    blocks: Vec::new(),
+    unused: 0..0,
+});
 
 impl Reserved {
     fn next_port(&mut self) -> u16 {
@@ -32,8 +35,11 @@ impl Reserved {
             // Processes begin at different blocks, so that a block is rarely used again at once.
             let firsts = PORTS.step_by(BLOCK_LEN.into());
             let (count, start) = (firsts.len(), std::process::id() as usize % firsts.len());
-            let block =
-                firsts.cycle().skip(start).take(count).find_map(|first| Some((first, listen(first)?)));
+            let block = firsts
+                .cycle()
+                .skip(start)
+                .take(count)
+                .find_map(|first| Some((first, listen(first)?)));
             let (first, listener) = block.expect("a block of ports is free");
             self.blocks.push(listener);
             self.unused = first + 1..first + BLOCK_LEN;
@@ -53,7 +59,11 @@ pub fn free_ports<const N: usize>() -> [u16; N] {
 
 /// Returns the first of `count` consecutive ports that no other call returns.
 pub fn consecutive_ports(count: u16) -> u16 {
-    assert!(count < BLOCK_LEN, "a block has only {} ports", BLOCK_LEN - 1);
+    assert!(
+        count < BLOCK_LEN,
+        "a block has only {} ports",
+        BLOCK_LEN - 1
+    );
     let mut reserved = lock(&RESERVED);
     let mut found = 0..0;
     while found.len() < count.into() {

@@ -12,7 +12,10 @@ use tempfile::TempDir;
 use crate::wait::{Wait, eventually_blocking};
 
 /// The timing of a wait that runs a program for each attempt, which costs much CPU time.
-pub const RERUN: Wait = Wait { interval: Duration::from_millis(100), ..Wait::DEFAULT };
+pub const RERUN: Wait = Wait {
+    interval: Duration::from_millis(100),
+    ..Wait::DEFAULT
+};
 
 /// A child process. Dropping the value sends SIGKILL, so the process cannot clean up.
 #[derive(Debug)]
@@ -41,14 +44,21 @@ impl Process {
         let directory = TempDir::new().expect("a temporary directory");
         let create = |name| File::create(directory.path().join(name)).expect("a temporary file");
         let spawned = Self::spawn(command.stdout(create("stdout")).stderr(create("stderr")));
-        let mut process = spawned.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
-        process.capture = Some(Capture { command: format!("{command:?}"), directory });
+        let mut process =
+            spawned.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+        process.capture = Some(Capture {
+            command: format!("{command:?}"),
+            directory,
+        });
         process
     }
 
     /// Starts a program with the streams that `command` specifies, and captures nothing.
     pub fn spawn(command: &mut Command) -> io::Result<Self> {
-        Ok(Self { child: Mutex::new(command.spawn()?), capture: None })
+        Ok(Self {
+            child: Mutex::new(command.spawn()?),
+            capture: None,
+        })
     }
 
     fn child(&self) -> MutexGuard<'_, Child> {
@@ -63,11 +73,18 @@ impl Process {
     /// Returns a number from `/proc/PID/status`, such as the KiB of `VmRSS:`, or `None` on a system without that file.
     pub fn status_field(&self, field: &str) -> Option<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.id())).ok()?;
-        status.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().next())?.parse().ok()
+        status
+            .lines()
+            .find_map(|line| line.strip_prefix(field)?.split_whitespace().next())?
+            .parse()
+            .ok()
     }
 
     fn captured(&self, stream: &str) -> String {
-        let capture = self.capture.as_ref().expect("`Process::start` has started the process");
+        let capture = self
+            .capture
+            .as_ref()
+            .expect("`Process::start` has started the process");
         String::from_utf8_lossy(&capture.read(stream)).into_owned()
     }
 
@@ -104,9 +121,14 @@ impl Process {
             // The status comes first, because the process may write the line and then exit.
             let status = self.exit_status();
             let captured = self.captured(stream);
-            let mut lines = captured.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n'));
+            let mut lines = captured
+                .split_inclusive('\n')
+                .filter_map(|line| line.strip_suffix('\n'));
             let line = lines.find(|line| line.contains(text));
-            assert!(line.is_some() || status.is_none(), "the process has exited without {what}: {status:?}");
+            assert!(
+                line.is_some() || status.is_none(),
+                "the process has exited without {what}: {status:?}"
+            );
             line.map(str::to_owned)
         })
     }
@@ -127,8 +149,13 @@ impl Process {
         // The lock keeps other threads from reaping the process, whose ID could then be reused.
         let mut child = self.child();
         if child.try_wait().expect("the process is a child").is_none() {
-            let sent = Command::new("kill").args([signal, &child.id().to_string()]).status();
-            assert!(sent.expect("the program `kill` is installed").success(), "cannot send {signal}");
+            let sent = Command::new("kill")
+                .args([signal, &child.id().to_string()])
+                .status();
+            assert!(
+                sent.expect("the program `kill` is installed").success(),
+                "cannot send {signal}"
+            );
         }
     }
 
@@ -181,7 +208,11 @@ impl Dialog {
         let process = Process::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
         let input = process.child().stdin.take().expect("stdin is piped");
         let output = process.child().stdout.take().expect("stdout is piped");
-        Ok(Self { process, input, output: BufReader::new(output) })
+        Ok(Self {
+            process,
+            input,
+            output: BufReader::new(output),
+        })
     }
 
     /// Writes a line.
@@ -191,7 +222,10 @@ impl Dialog {
 
     /// Reads a line. Fails if the process has closed its output.
     pub fn receive(&mut self) -> io::Result<String> {
-        (&mut self.output).lines().next().unwrap_or_else(|| Err(ErrorKind::UnexpectedEof.into()))
+        (&mut self.output)
+            .lines()
+            .next()
+            .unwrap_or_else(|| Err(ErrorKind::UnexpectedEof.into()))
     }
 
     /// Closes the input, and waits until the process has exited.
@@ -206,7 +240,11 @@ pub fn run_to_end(command: &mut Command) -> Output {
     let mut process = Process::start(command);
     let status = process.wait();
     let capture = process.capture.take().expect("`start` captures the output");
-    Output { status, stdout: capture.read("stdout"), stderr: capture.read("stderr") }
+    Output {
+        status,
+        stdout: capture.read("stdout"),
+        stderr: capture.read("stderr"),
+    }
 }
 
 /// Runs a program like [`run_to_end`], with `input` as its standard input.
@@ -220,7 +258,11 @@ pub fn run_with_input(command: &mut Command, input: &str) -> Output {
 pub fn output_of(command: &mut Command) -> Result<String, String> {
     let output = run_to_end(command);
     let text = |bytes| String::from_utf8_lossy(bytes).trim_end().to_owned();
-    if output.status.success() { Ok(text(&output.stdout)) } else { Err(text(&output.stderr)) }
+    if output.status.success() {
+        Ok(text(&output.stdout))
+    } else {
+        Err(text(&output.stderr))
+    }
 }
 
 /// Returns whether `program` is installed. If not, prints that `test` is skipped.

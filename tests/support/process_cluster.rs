@@ -55,7 +55,10 @@ impl ProcessCluster {
 
     /// Returns a cluster on 127.0.0.1 whose files are in `directory`.
     pub fn in_directory(directory: TempDir) -> Self {
-        Self { directory, ..Self::default() }
+        Self {
+            directory,
+            ..Self::default()
+        }
     }
 
     /// Returns the directory that all members share.
@@ -84,8 +87,13 @@ impl ProcessCluster {
     pub fn port(&self, id: u64, name: &str) -> u16 {
         let mut ports = lock(&self.ports);
         let count = ports.len() as u16;
-        let assign =
-            || if self.hosts.is_empty() { free_ports::<1>()[0] } else { FIRST_NAMESPACE_PORT + count };
+        let assign = || {
+            if self.hosts.is_empty() {
+                free_ports::<1>()[0]
+            } else {
+                FIRST_NAMESPACE_PORT + count
+            }
+        };
         *ports.entry((id, name.to_owned())).or_insert_with(assign)
     }
 
@@ -95,7 +103,10 @@ impl ProcessCluster {
     }
 
     fn host(&self, id: u64) -> IpAddr {
-        self.hosts.get(&id).copied().unwrap_or(Ipv4Addr::LOCALHOST.into())
+        self.hosts
+            .get(&id)
+            .copied()
+            .unwrap_or(Ipv4Addr::LOCALHOST.into())
     }
 
     /// Returns `HOST:PORT` for a [`port`](Self::port) of a member.
@@ -105,19 +116,27 @@ impl ProcessCluster {
 
     /// Returns the addresses of these members, separated by commas.
     pub fn addresses(&self, ids: impl IntoIterator<Item = u64>, name: &str) -> String {
-        ids.into_iter().map(|id| self.address(id, name)).collect::<Vec<_>>().join(",")
+        ids.into_iter()
+            .map(|id| self.address(id, name))
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Returns these members as `ID=HOST:PORT`, separated by commas.
     pub fn address_list(&self, ids: impl IntoIterator<Item = u64>, name: &str) -> String {
-        ids.into_iter().map(|id| format!("{id}={}", self.address(id, name))).collect::<Vec<_>>().join(",")
+        ids.into_iter()
+            .map(|id| format!("{id}={}", self.address(id, name)))
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Replaces the placeholders in `text` for a member: `{id}`, `{host}`, `{dir}` for the
     /// directory, and `{data}` for the data directory. Any other `{name}` stands for that
     /// [`port`](Self::port).
     pub fn expand(&self, id: u64, text: &str) -> String {
-        let Some((before, rest)) = text.split_once('{') else { return text.to_owned() };
+        let Some((before, rest)) = text.split_once('{') else {
+            return text.to_owned();
+        };
         let (name, after) = rest.split_once('}').expect("the placeholder is closed");
         let value = match name {
             "id" => id.to_string(),
@@ -133,7 +152,11 @@ impl ProcessCluster {
     /// are [expanded](Self::expand) for the member `id`.
     pub fn command_for(&self, id: u64, program: impl AsRef<Path>, arguments: &str) -> Command {
         let mut command = Command::new(program.as_ref());
-        command.args(arguments.split_whitespace().map(|word| self.expand(id, word)));
+        command.args(
+            arguments
+                .split_whitespace()
+                .map(|word| self.expand(id, word)),
+        );
         command.current_dir(self.directory());
         command
     }
@@ -180,7 +203,10 @@ impl ProcessCluster {
     /// Stops a member with SIGTERM, and asserts that it exits successfully.
     #[track_caller]
     pub fn terminate(&mut self, id: u64) {
-        assert!(self.process(id).end_by("-TERM"), "member {id} does not exit successfully");
+        assert!(
+            self.process(id).end_by("-TERM"),
+            "member {id} does not exit successfully"
+        );
         self.kill(id);
     }
 }

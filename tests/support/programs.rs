@@ -26,7 +26,14 @@ fn prebuilt(path: &str) -> Option<PathBuf> {
 /// Builds the program that these arguments of `cargo build` select, and returns its path.
 fn build(selection: &[&str]) -> PathBuf {
     let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["build", "--quiet", "--profile", "test", "--message-format", "json-render-diagnostics"]);
+    cargo.args([
+        "build",
+        "--quiet",
+        "--profile",
+        "test",
+        "--message-format",
+        "json-render-diagnostics",
+    ]);
     cargo.args(selection);
     // Cargo has set these for the test. A build script that watches them would run again.
     for name in env::vars_os().filter_map(|(name, _)| name.into_string().ok()) {
@@ -34,10 +41,15 @@ fn build(selection: &[&str]) -> PathBuf {
             cargo.env_remove(name);
         }
     }
-    let output = cargo.current_dir(crate::root()).stderr(Stdio::inherit()).output().expect("cargo runs");
+    let output = cargo
+        .current_dir(crate::root())
+        .stderr(Stdio::inherit())
+        .output()
+        .expect("cargo runs");
     assert!(output.status.success(), "{selection:?} does not build");
     let mut messages = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
-    let program = messages.find_map(|message| message.ok()?["executable"].as_str().map(PathBuf::from));
+    let program =
+        messages.find_map(|message| message.ok()?["executable"].as_str().map(PathBuf::from));
     program.expect("cargo names the program")
 }
 
@@ -45,7 +57,10 @@ fn build(selection: &[&str]) -> PathBuf {
 fn same_features() -> Vec<&'static str> {
     let enabled = [
         // The tests of an extension enable no engine in this package.
-        ("raft", cfg!(any(feature = "raft", not(feature = "__engine")))),
+        (
+            "raft",
+            cfg!(any(feature = "raft", not(feature = "__engine"))),
+        ),
         ("multi-paxos", cfg!(feature = "multi-paxos")),
         ("paxos", cfg!(feature = "paxos")),
         ("tcp", cfg!(feature = "tcp")),

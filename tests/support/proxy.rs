@@ -82,13 +82,17 @@ impl Wire {
                 let number = counted.connections.fetch_add(1, Ordering::Relaxed) + 1;
                 let (faults, counted) = (faults.clone(), counted.clone());
                 connections.spawn(async move {
-                    let Ok(mut target) = TcpStream::connect(to).await else { return };
+                    let Ok(mut target) = TcpStream::connect(to).await else {
+                        return;
+                    };
                     if let Some((bytes, late)) =
                         forward_both_ways(dialer, &mut target, faults, &counted).await
                     {
                         sleep(late).await;
                         let is_overtaken = counted.connections.load(Ordering::Relaxed) > number;
-                        counted.overtaken.fetch_add(u64::from(is_overtaken), Ordering::Relaxed);
+                        counted
+                            .overtaken
+                            .fetch_add(u64::from(is_overtaken), Ordering::Relaxed);
                         let _ = target.write_all(&bytes).await;
                         let _until_it_is_closed = target.read_to_end(&mut Vec::new()).await;
                     }
@@ -96,7 +100,12 @@ impl Wire {
                 while connections.try_join_next().is_some() {}
             }
         });
-        Self { fault, address, counts, acceptor }
+        Self {
+            fault,
+            address,
+            counts,
+            acceptor,
+        }
     }
 
     /// Returns the address on which the proxy listens.
@@ -167,7 +176,9 @@ async fn pump(
     let mut bytes = vec![0; 16 << 10];
     let mut carried = 0;
     loop {
-        let Ok(mut read @ 1..) = from.read(&mut bytes).await else { return End::Closed };
+        let Ok(mut read @ 1..) = from.read(&mut bytes).await else {
+            return End::Closed;
+        };
         counts.bytes.fetch_add(read as u64, Ordering::Relaxed);
         let fault = *faults.borrow();
         match fault {

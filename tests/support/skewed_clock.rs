@@ -27,7 +27,12 @@ impl Clock for SkewedClock {
     }
 
     fn wall(&self) -> LogTime {
-        LogTime(self.system.wall().0.saturating_add_signed(self.ahead_ms.load(Relaxed)))
+        LogTime(
+            self.system
+                .wall()
+                .0
+                .saturating_add_signed(self.ahead_ms.load(Relaxed)),
+        )
     }
 
     fn timer(&self) -> Box<dyn Timer> {

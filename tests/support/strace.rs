@@ -23,9 +23,14 @@ const PARENT: &str = "a/x/y";
 ///   directory.
 /// * Any other failure of a sync is an error.
 pub fn check_directory_creation<E: Display>(create: impl FnOnce(&Path) -> Result<(), E>) {
-    let Some(synced) = synced_paths(create) else { return };
+    let Some(synced) = synced_paths(create) else {
+        return;
+    };
     for level in ["a", "a/x", PARENT] {
-        assert!(synced.iter().any(|path| path == level), "{level} is not among {synced:?}");
+        assert!(
+            synced.iter().any(|path| path == level),
+            "{level} is not among {synced:?}"
+        );
     }
     Run::with_fault("/^open:error=EACCES", &[PARENT]).assert_success();
     Run::with_fault("fsync:error=EINVAL", &[PARENT, DIRECTORY]).assert_success();
@@ -33,12 +38,17 @@ pub fn check_directory_creation<E: Display>(create: impl FnOnce(&Path) -> Result
     let failed = Run::with_fault("fsync:error=EIO", &[PARENT]);
     let message = String::from_utf8_lossy(&failed.output.stderr);
     let expected = format!("cannot sync {}: ", failed.root.join(PARENT).display());
-    assert!(!failed.output.status.success() && message.contains(&expected), "{message}");
+    assert!(
+        !failed.output.status.success() && message.contains(&expected),
+        "{message}"
+    );
 }
 
 /// Calls `create` with the directory `a/x/y/state`, of which only `a` exists. Returns the paths from
 /// `a` on that it has synced, in order. Returns `None` in the child process, and without `strace`.
-pub fn synced_paths<E: Display>(create: impl FnOnce(&Path) -> Result<(), E>) -> Option<Vec<String>> {
+pub fn synced_paths<E: Display>(
+    create: impl FnOnce(&Path) -> Result<(), E>,
+) -> Option<Vec<String>> {
     if let Some(directory) = env::var_os(DIRECTORY_VARIABLE) {
         if let Err(error) = create(Path::new(&directory)) {
             panic!("{error}");
@@ -66,7 +76,10 @@ pub fn synced_paths<E: Display>(create: impl FnOnce(&Path) -> Result<(), E>) -> 
 
 /// Returns the name of the running test, which the test harness gives to its thread.
 fn test_name() -> String {
-    thread::current().name().expect("the thread of a test has a name").to_owned()
+    thread::current()
+        .name()
+        .expect("the thread of a test has a name")
+        .to_owned()
 }
 
 /// A finished run of the current test under `strace`.
@@ -82,17 +95,29 @@ impl Run {
     /// Runs the test. `configure` gets the command of `strace`, and the temporary directory.
     fn new(configure: impl FnOnce(&mut Command, &Path)) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let root = directory.path().canonicalize().expect("the directory exists");
+        let root = directory
+            .path()
+            .canonicalize()
+            .expect("the directory exists");
         fs::create_dir(root.join("a")).expect("the directory is writable");
         let trace_file = root.join("trace");
         let mut strace = Command::new("strace");
-        strace.args(["-f", "-qq", "-y", "-e", "trace=fsync,/^open", "-o"]).arg(&trace_file);
+        strace
+            .args(["-f", "-qq", "-y", "-e", "trace=fsync,/^open", "-o"])
+            .arg(&trace_file);
         configure(&mut strace, &root);
         strace.arg(env::current_exe().expect("the test has an executable"));
-        strace.args(["--exact", &test_name(), "--nocapture"]).env(DIRECTORY_VARIABLE, root.join(DIRECTORY));
+        strace
+            .args(["--exact", &test_name(), "--nocapture"])
+            .env(DIRECTORY_VARIABLE, root.join(DIRECTORY));
         let output = strace.output().expect("strace starts");
         let trace = fs::read_to_string(trace_file).unwrap_or_default();
-        Self { root, output, trace, _directory: directory }
+        Self {
+            root,
+            output,
+            trace,
+            _directory: directory,
+        }
     }
 
     /// Runs the test, and injects `fault` into the system calls on `paths`.
@@ -103,7 +128,11 @@ impl Run {
                 strace.arg("-P").arg(root.join(path));
             }
         });
-        assert!(run.trace.contains("(INJECTED)"), "no call has met {fault}:\n{}", run.trace);
+        assert!(
+            run.trace.contains("(INJECTED)"),
+            "no call has met {fault}:\n{}",
+            run.trace
+        );
         run
     }
 

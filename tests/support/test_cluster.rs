@@ -24,8 +24,16 @@ impl<S: StateMachine> TestCluster<S> {
         network: LocalNetwork,
         launch: Launch<S>,
     ) -> Result<Self, StartError> {
-        let nodes = initial_members.iter().map(|id| launch(*id)).collect::<Result<_, _>>()?;
-        Ok(Self { network, nodes, initial_members, launch })
+        let nodes = initial_members
+            .iter()
+            .map(|id| launch(*id))
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            network,
+            nodes,
+            initial_members,
+            launch,
+        })
     }
 
     /// Returns the running nodes, in the order of their IDs.
@@ -52,7 +60,10 @@ impl<S: StateMachine> TestCluster<S> {
     /// On an engine without a leader, the first running node counts as the leader.
     pub async fn roles<const N: usize>(&self) -> [u64; N] {
         assert!(N <= self.nodes.len(), "fewer than {N} nodes run");
-        let leader = self.nodes[0].wait_for_leader().await.expect("the node runs");
+        let leader = self.nodes[0]
+            .wait_for_leader()
+            .await
+            .expect("the node runs");
         let first = self.position(leader.0).expect("the leader runs");
         std::array::from_fn(|offset| self.nodes[(first + offset) % self.nodes.len()].id().0)
     }
@@ -60,14 +71,21 @@ impl<S: StateMachine> TestCluster<S> {
     /// Starts node `id`, for the first time or again. A log in memory is empty at each start.
     pub fn start(&mut self, id: u64) {
         let position = self.position(id).expect_err("the node does not run yet");
-        self.nodes.insert(position, (self.launch)(id).expect("the node starts"));
+        self.nodes
+            .insert(position, (self.launch)(id).expect("the node starts"));
     }
 
     /// Starts node `id` on the local network, and makes it a voter by requests to the member `through`.
     pub async fn add_voter(&mut self, id: u64, through: u64) {
         self.start(id);
-        self.node(through).add_learner(id, "").await.expect("the node is added");
-        self.node(through).promote(id).await.expect("the node is promoted");
+        self.node(through)
+            .add_learner(id, "")
+            .await
+            .expect("the node is added");
+        self.node(through)
+            .promote(id)
+            .await
+            .expect("the node is promoted");
     }
 
     /// Shuts down node `id`, which must be running.

@@ -28,7 +28,10 @@ pub struct VirtualClock {
 impl VirtualClock {
     /// Creates a clock that starts at `Time::ZERO` now.
     pub fn begin() -> Self {
-        Self { begun: Instant::now(), reads: Arc::default() }
+        Self {
+            begun: Instant::now(),
+            reads: Arc::default(),
+        }
     }
 }
 
@@ -50,7 +53,10 @@ impl Clock for VirtualClock {
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(VirtualTimer { begun: self.begun, pending: None })
+        Box::new(VirtualTimer {
+            begun: self.begun,
+            pending: None,
+        })
     }
 }
 
@@ -59,11 +65,17 @@ pub const NEVER: Duration = Duration::from_secs(24 * 60 * 60);
 
 impl Timer for VirtualTimer {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        if self.pending.as_ref().is_none_or(|(set, _)| *set != deadline) {
+        if self
+            .pending
+            .as_ref()
+            .is_none_or(|(set, _)| *set != deadline)
+        {
             let at = self.begun + deadline.since(Time::ZERO).min(NEVER);
             self.pending = Some((deadline, Box::pin(sleep_until(at))));
         }
-        let Some((_, sleep)) = &mut self.pending else { return Poll::Pending };
+        let Some((_, sleep)) = &mut self.pending else {
+            return Poll::Pending;
+        };
         let fired = sleep.as_mut().poll(cx);
         if fired.is_ready() {
             self.pending = None;

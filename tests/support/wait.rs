@@ -17,7 +17,11 @@ impl Attempt for bool {
     type Value = ();
 
     fn into_result(self) -> Result<(), String> {
-        if self { Ok(()) } else { Err("false".to_owned()) }
+        if self {
+            Ok(())
+        } else {
+            Err("false".to_owned())
+        }
     }
 }
 
@@ -48,10 +52,17 @@ pub struct Wait {
 
 impl Wait {
     /// A timeout that suffices while other processes use all CPUs.
-    pub const DEFAULT: Self = Self { timeout: Duration::from_secs(120), interval: Duration::from_millis(10) };
+    pub const DEFAULT: Self = Self {
+        timeout: Duration::from_secs(120),
+        interval: Duration::from_millis(10),
+    };
 
     /// Polls `attempt` until it succeeds, and returns its value. Follows tokio's clock, which may be paused.
-    pub async fn until<A: Attempt>(self, what: &str, mut attempt: impl AsyncFnMut() -> A) -> A::Value {
+    pub async fn until<A: Attempt>(
+        self,
+        what: &str,
+        mut attempt: impl AsyncFnMut() -> A,
+    ) -> A::Value {
         let start = tokio::time::Instant::now();
         loop {
             let attempted = tokio::time::timeout(self.timeout, attempt()).await;
@@ -64,7 +75,11 @@ impl Wait {
     }
 
     /// Polls `attempt` on this thread until it succeeds, and returns its value.
-    pub fn until_blocking<A: Attempt>(self, what: &str, mut attempt: impl FnMut() -> A) -> A::Value {
+    pub fn until_blocking<A: Attempt>(
+        self,
+        what: &str,
+        mut attempt: impl FnMut() -> A,
+    ) -> A::Value {
         let start = Instant::now();
         loop {
             match attempt().into_result() {
@@ -77,7 +92,10 @@ impl Wait {
 
     fn check_timeout(self, elapsed: Duration, what: &str, failure: &str) {
         let timeout = self.timeout;
-        assert!(elapsed < timeout, "timed out after {timeout:?} waiting for: {what}\nlast result: {failure}");
+        assert!(
+            elapsed < timeout,
+            "timed out after {timeout:?} waiting for: {what}\nlast result: {failure}"
+        );
     }
 }
 

@@ -12,25 +12,66 @@ use crate::tree::{Source, files, packages, root};
 /// For each package: its name, its allowed workspace dependencies, and its additional allowed dev-dependencies.
 const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
     ("quorate-consensus-api", &[], &["quorate-testkit"]),
-    ("quorate-raft", &["quorate-consensus-api"], &["quorate-testkit"]),
-    ("quorate-paxos", &["quorate-consensus-api"], &["quorate-testkit"]),
-    ("quorate-registers", &["quorate-consensus-api", "quorate-paxos", "quorate-node"], &[]),
+    (
+        "quorate-raft",
+        &["quorate-consensus-api"],
+        &["quorate-testkit"],
+    ),
+    (
+        "quorate-paxos",
+        &["quorate-consensus-api"],
+        &["quorate-testkit"],
+    ),
+    (
+        "quorate-registers",
+        &["quorate-consensus-api", "quorate-paxos", "quorate-node"],
+        &[],
+    ),
     ("quorate-credentials", &["quorate-consensus-api"], &[]),
-    ("quorate-transport-tcp", &["quorate-consensus-api", "quorate-credentials"], &["quorate-testkit"]),
+    (
+        "quorate-transport-tcp",
+        &["quorate-consensus-api", "quorate-credentials"],
+        &["quorate-testkit"],
+    ),
     ("quorate-durable", &[], &[]),
     // Only the feature `tool` uses `quorate-program`.
-    ("quorate-storage-file", &["quorate-consensus-api", "quorate-durable", "quorate-program"], &["quorate-testkit"]),
+    (
+        "quorate-storage-file",
+        &[
+            "quorate-consensus-api",
+            "quorate-durable",
+            "quorate-program",
+        ],
+        &["quorate-testkit"],
+    ),
     ("quorate-replica", &["quorate-consensus-api"], &[]),
-    ("quorate-node", &["quorate-consensus-api", "quorate-durable", "quorate-replica"], &["quorate-testkit"]),
+    (
+        "quorate-node",
+        &[
+            "quorate-consensus-api",
+            "quorate-durable",
+            "quorate-replica",
+        ],
+        &["quorate-testkit"],
+    ),
     (
         "quorate-client",
-        &["quorate-consensus-api", "quorate-credentials", "quorate-node"],
+        &[
+            "quorate-consensus-api",
+            "quorate-credentials",
+            "quorate-node",
+        ],
         &["quorate-testkit"],
     ),
     (
         "quorate-coordination",
         &["quorate-consensus-api", "quorate-node"],
-        &["quorate", "quorate-paxos", "quorate-storage-file", "quorate-testkit"],
+        &[
+            "quorate",
+            "quorate-paxos",
+            "quorate-storage-file",
+            "quorate-testkit",
+        ],
     ),
     (
         "quorate-discovery",
@@ -45,22 +86,41 @@ const ALLOWED: [(&str, &[&str], &[&str]); 20] = [
     ),
     (
         "quorate-partitions",
-        &["quorate-client", "quorate-consensus-api", "quorate-durable", "quorate-node"],
+        &[
+            "quorate-client",
+            "quorate-consensus-api",
+            "quorate-durable",
+            "quorate-node",
+        ],
         &["quorate", "quorate-storage-file", "quorate-testkit"],
     ),
     (
         "quorate-transactions",
-        &["quorate-client", "quorate-consensus-api", "quorate-node", "quorate-partitions"],
+        &[
+            "quorate-client",
+            "quorate-consensus-api",
+            "quorate-node",
+            "quorate-partitions",
+        ],
         &["quorate", "quorate-storage-file", "quorate-testkit"],
     ),
     ("quorate-load", &[], &[]),
     ("quorate-program", &["quorate-consensus-api"], &[]),
     (
         "quorate-status-page",
-        &["quorate-consensus-api", "quorate-credentials", "quorate-node", "quorate-partitions"],
+        &[
+            "quorate-consensus-api",
+            "quorate-credentials",
+            "quorate-node",
+            "quorate-partitions",
+        ],
         &["quorate"],
     ),
-    ("quorate-testkit", &["quorate-consensus-api", "quorate-node"], &[]),
+    (
+        "quorate-testkit",
+        &["quorate-consensus-api", "quorate-node"],
+        &[],
+    ),
     (
         "quorate",
         &[
@@ -108,7 +168,12 @@ const LEAVES: [&str; 16] = [
 
 /// The pure crates, and the third-party crates for I/O and randomness that they must not use. `clippy.toml` has the
 /// corresponding items of the standard library.
-const PURE: [&str; 4] = ["quorate-consensus-api", "quorate-raft", "quorate-paxos", "quorate-replica"];
+const PURE: [&str; 4] = [
+    "quorate-consensus-api",
+    "quorate-raft",
+    "quorate-paxos",
+    "quorate-replica",
+];
 const IMPURE: [&str; 3] = ["tokio", "rand", "getrandom"];
 
 fn dependency_violation(
@@ -121,12 +186,15 @@ fn dependency_violation(
         return None;
     }
     let Some((_, uses, tests_use)) = ALLOWED.iter().find(|(name, ..)| *name == package) else {
-        return Some(format!("{package}: a new crate; list its dependencies in `ALLOWED`"));
+        return Some(format!(
+            "{package}: a new crate; list its dependencies in `ALLOWED`"
+        ));
     };
     let in_tests = kind == DependencyKind::Development;
     let forbidden = format!("{package} must not use {dependency}");
     if !ALLOWED.iter().any(|(name, ..)| *name == dependency) {
-        return (!in_tests && PURE.contains(&package) && IMPURE.contains(&dependency)).then_some(forbidden);
+        return (!in_tests && PURE.contains(&package) && IMPURE.contains(&dependency))
+            .then_some(forbidden);
     }
     if !(uses.contains(&dependency) || (in_tests && tests_use.contains(&dependency))) {
         return Some(forbidden);
@@ -140,15 +208,25 @@ fn dependency_violation(
 
 /// Rejects the testkit in `src` of `consensus-api` and `node`. The testkit depends on both, so unit tests would see 2 copies of their types.
 fn testkit_violation(source: &Source) -> Option<String> {
-    let below = source.path.starts_with("consensus-api/src/") || source.path.starts_with("node/src/");
+    let below =
+        source.path.starts_with("consensus-api/src/") || source.path.starts_with("node/src/");
     let uses_testkit = || {
         contains(
-            &source.text.parse().into_iter().flat_map(TokenStream::into_iter).collect::<Vec<_>>(),
+            &source
+                .text
+                .parse()
+                .into_iter()
+                .flat_map(TokenStream::into_iter)
+                .collect::<Vec<_>>(),
             "testkit",
         )
     };
-    (below && uses_testkit())
-        .then(|| format!("{}: uses the testkit; only tests/ beside src may", source.path))
+    (below && uses_testkit()).then(|| {
+        format!(
+            "{}: uses the testkit; only tests/ beside src may",
+            source.path
+        )
+    })
 }
 
 /// Returns a violation if `user` is a file of an extension, and `used` is in `benches/`. Both paths
@@ -168,14 +246,23 @@ fn benches_violation(user: &Path, used: &Path) -> Option<String> {
     if !resolved.starts_with("benches") {
         return None;
     }
-    Some(format!("{} uses {}; move what both need to tests/", user.display(), resolved.display()))
+    Some(format!(
+        "{} uses {}; move what both need to tests/",
+        user.display(),
+        resolved.display()
+    ))
 }
 
 /// Returns a violation for each file of `benches/` that an extension's `source` names by a relative
 /// path, as `#[path]` and `include!` do. Tests count too.
 fn included_benches(source: &Source) -> Vec<String> {
     let file = Path::new(&source.path);
-    let tokens: Vec<_> = source.text.parse().into_iter().flat_map(TokenStream::into_iter).collect();
+    let tokens: Vec<_> = source
+        .text
+        .parse()
+        .into_iter()
+        .flat_map(TokenStream::into_iter)
+        .collect();
     let mut violations = Vec::new();
     for text in sequences(&tokens).iter().flatten().filter_map(string) {
         if text.starts_with("../") {
@@ -189,26 +276,42 @@ fn included_benches(source: &Source) -> Vec<String> {
 fn facade_violations(source: &Source, facade: &[TokenTree]) -> Vec<String> {
     let sequences = sequences(&source.tokens());
     let calls = sequences.iter().flat_map(|tokens| tokens.windows(3));
-    let bodies =
-        calls.filter(|call| is(&call[0], "options") && is(&call[1], "!")).filter_map(|call| inside(&call[2]));
+    let bodies = calls
+        .filter(|call| is(&call[0], "options") && is(&call[1], "!"))
+        .filter_map(|call| inside(&call[2]));
     let declared = bodies.filter_map(|body| {
-        Some(body.windows(3).find(|item| is(&item[0], "pub") && is(&item[1], "struct"))?[2].to_string())
+        Some(
+            body.windows(3)
+                .find(|item| is(&item[0], "pub") && is(&item[1], "struct"))?[2]
+                .to_string(),
+        )
     });
     let missing = declared.filter(|options| !contains(facade, options));
-    missing.map(|options| format!("{}: src/config.rs does not export {options}", source.path)).collect()
+    missing
+        .map(|options| format!("{}: src/config.rs does not export {options}", source.path))
+        .collect()
 }
 
 #[test]
 fn facade_exports_every_config() {
     let files = files("rs");
-    let facade =
-        files.iter().find(|source| source.path == "src/config.rs").expect("src/config.rs exists").tokens();
+    let facade = files
+        .iter()
+        .find(|source| source.path == "src/config.rs")
+        .expect("src/config.rs exists")
+        .tokens();
     // Extensions export their own options.
-    let parts = files.iter().filter(|source| !source.path.starts_with("extensions/"));
+    let parts = files
+        .iter()
+        .filter(|source| !source.path.starts_with("extensions/"));
     assert_none(parts.flat_map(|source| facade_violations(source, &facade)));
 
-    let options = Source::new("client/src/config.rs", "options! {\n    pub struct ClientConfig {}\n}");
-    let violations_with = |facade| facade_violations(&options, &Source::new("src/lib.rs", facade).tokens());
+    let options = Source::new(
+        "client/src/config.rs",
+        "options! {\n    pub struct ClientConfig {}\n}",
+    );
+    let violations_with =
+        |facade| facade_violations(&options, &Source::new("src/lib.rs", facade).tokens());
     assert_eq!(violations_with("pub use client::ClientConfigs;").len(), 1);
     assert!(violations_with("pub use client::{Client, ClientConfig};").is_empty());
 }
@@ -218,7 +321,12 @@ fn crate_dependencies_are_allowed() {
     assert_none(packages().iter().flat_map(|package| {
         let dependencies = package.dependencies.iter();
         dependencies.filter_map(|on| {
-            dependency_violation(&package.name, &on.name, on.kind, !on.req.comparators.is_empty())
+            dependency_violation(
+                &package.name,
+                &on.name,
+                on.kind,
+                !on.req.comparators.is_empty(),
+            )
         })
     }));
 }
@@ -226,8 +334,12 @@ fn crate_dependencies_are_allowed() {
 #[test]
 fn every_crate_of_the_table_exists() {
     let packages = packages();
-    let missing = ALLOWED.iter().filter(|(name, ..)| !packages.iter().any(|package| package.name == *name));
-    assert_none(missing.map(|(name, ..)| format!("{name} is in `ALLOWED` but not in the workspace")));
+    let missing = ALLOWED
+        .iter()
+        .filter(|(name, ..)| !packages.iter().any(|package| package.name == *name));
+    assert_none(
+        missing.map(|(name, ..)| format!("{name} is in `ALLOWED` but not in the workspace")),
+    );
 }
 
 #[test]
@@ -237,17 +349,27 @@ fn dependencies_of_testkit_use_it_only_in_integration_tests() {
 
 #[test]
 fn extensions_use_nothing_of_benches() {
-    let relative = |path: &Path| path.strip_prefix(root()).expect("a path in the workspace").to_owned();
+    let relative = |path: &Path| {
+        path.strip_prefix(root())
+            .expect("a path in the workspace")
+            .to_owned()
+    };
     let mut violations = Vec::new();
     for package in packages() {
         let manifest = relative(package.manifest_path.as_std_path());
-        let dependencies = package.dependencies.iter().filter_map(|dependency| dependency.path.as_ref());
+        let dependencies = package
+            .dependencies
+            .iter()
+            .filter_map(|dependency| dependency.path.as_ref());
         let targets = package.targets.iter().map(|target| &target.src_path);
         for used in dependencies.chain(targets) {
             violations.extend(benches_violation(&manifest, &relative(used.as_std_path())));
         }
     }
-    for source in files("rs").iter().filter(|source| source.path.starts_with("extensions/")) {
+    for source in files("rs")
+        .iter()
+        .filter(|source| source.path.starts_with("extensions/"))
+    {
         violations.extend(included_benches(source));
     }
     assert_none(violations);
@@ -257,7 +379,10 @@ fn extensions_use_nothing_of_benches() {
 fn extension_that_uses_benches_is_reported() {
     let is_reported = |user, used| benches_violation(Path::new(user), Path::new(used)).is_some();
     assert!(is_reported("extensions/kv/Cargo.toml", "benches/network"));
-    assert!(!is_reported("extensions/kv/Cargo.toml", "extensions/kv/benches/main.rs"));
+    assert!(!is_reported(
+        "extensions/kv/Cargo.toml",
+        "extensions/kv/benches/main.rs"
+    ));
     assert!(!is_reported("benches/Cargo.toml", "benches/shared/mod.rs"));
 
     let including = |path| {
@@ -272,19 +397,58 @@ fn extension_that_uses_benches_is_reported() {
 fn forbidden_dependency_is_reported() {
     use DependencyKind::{Development, Normal};
     for (package, dependency, kind, has_version, expected) in [
-        ("quorate-raft", "quorate-paxos", Development, false, "must not use quorate-paxos"),
-        ("quorate-consensus-api", "quorate-node", Normal, false, "must not use quorate-node"),
-        ("quorate-node", "quorate-testkit", Normal, false, "must not use quorate-testkit"),
+        (
+            "quorate-raft",
+            "quorate-paxos",
+            Development,
+            false,
+            "must not use quorate-paxos",
+        ),
+        (
+            "quorate-consensus-api",
+            "quorate-node",
+            Normal,
+            false,
+            "must not use quorate-node",
+        ),
+        (
+            "quorate-node",
+            "quorate-testkit",
+            Normal,
+            false,
+            "must not use quorate-testkit",
+        ),
         ("quorate-raft", "tokio", Normal, true, "must not use tokio"),
-        ("quorate-raft", "quorate-testkit", Development, true, "without a version"),
-        ("quorate-raft", "quorate-consensus-api", Normal, false, "with a version"),
+        (
+            "quorate-raft",
+            "quorate-testkit",
+            Development,
+            true,
+            "without a version",
+        ),
+        (
+            "quorate-raft",
+            "quorate-consensus-api",
+            Normal,
+            false,
+            "with a version",
+        ),
         ("quorate-gossip", "serde", Normal, true, "a new crate"),
     ] {
         let found = dependency_violation(package, dependency, kind, has_version);
-        assert!(found.as_ref().is_some_and(|found| found.contains(expected)), "{found:?}");
+        assert!(
+            found.as_ref().is_some_and(|found| found.contains(expected)),
+            "{found:?}"
+        );
     }
-    assert_eq!(dependency_violation("quorate-raft", "quorate-testkit", Development, false), None);
-    assert_eq!(dependency_violation("quorate-node", "tokio", Normal, true), None);
+    assert_eq!(
+        dependency_violation("quorate-raft", "quorate-testkit", Development, false),
+        None
+    );
+    assert_eq!(
+        dependency_violation("quorate-node", "tokio", Normal, true),
+        None
+    );
 
     let inside = Source::new("node/src/replica.rs", "use testkit::Cluster;");
     assert!(testkit_violation(&inside).is_some());

@@ -27,12 +27,21 @@ struct AllowedCircle {
 
 const ALLOWED_CIRCLES: [AllowedCircle; 3] = [
     // `Coordination` creates leases, locks and observers, and each of them holds a `Coordination`.
-    AllowedCircle { module: "extensions/coordination/src/coordination", files_max: 6 },
+    AllowedCircle {
+        module: "extensions/coordination/src/coordination",
+        files_max: 6,
+    },
     // The host's context holds the erased type of the partitions, whose methods call the router and the
     // context with the user's types.
-    AllowedCircle { module: "extensions/partitions/src/erased", files_max: 5 },
+    AllowedCircle {
+        module: "extensions/partitions/src/erased",
+        files_max: 5,
+    },
     // Each file has a field of `Coordinator`, and the methods of `Coordinator` that use the field.
-    AllowedCircle { module: "extensions/transactions/src/coordinator", files_max: 7 },
+    AllowedCircle {
+        module: "extensions/transactions/src/coordinator",
+        files_max: 7,
+    },
 ];
 
 /// A module path: the crate's directory, then the module names.
@@ -54,8 +63,16 @@ struct Import {
 /// Returns the module that `source` defines, or `None` if the file is not product code.
 fn module_of(source: &Source) -> Option<Module> {
     let (package, file) = source.path.strip_suffix(".rs")?.split_once("src/")?;
-    let names = file.split('/').filter(|name| !matches!(*name, "mod" | "lib" | "main"));
-    (!source.is_test()).then(|| [package].into_iter().chain(names).map(String::from).collect())
+    let names = file
+        .split('/')
+        .filter(|name| !matches!(*name, "mod" | "lib" | "main"));
+    (!source.is_test()).then(|| {
+        [package]
+            .into_iter()
+            .chain(names)
+            .map(String::from)
+            .collect()
+    })
 }
 
 /// Returns the path of a module's file or directory, without an extension.
@@ -65,9 +82,14 @@ fn name(module: &[String]) -> String {
 
 /// Resolves the path or `use` tree at the start of `tokens`, relative to the module `path`.
 fn items(mut path: Module, tokens: &[TokenTree]) -> Vec<Module> {
-    let Some((first, rest)) = tokens.split_first() else { return Vec::new() };
+    let Some((first, rest)) = tokens.split_first() else {
+        return Vec::new();
+    };
     if let Some(tree) = inside(first).filter(|_| is_block(first)) {
-        return tree.split(|token| is(token, ",")).flat_map(|branch| items(path.clone(), branch)).collect();
+        return tree
+            .split(|token| is(token, ","))
+            .flat_map(|branch| items(path.clone(), branch))
+            .collect();
     }
     match first.to_string().as_str() {
         "crate" => path.truncate(1),
@@ -88,9 +110,10 @@ fn after_separator(tokens: &[TokenTree]) -> Option<&[TokenTree]> {
 
 /// Returns whether `tokens` end with `pub use`, with or without a restriction such as `(crate)`.
 fn ends_with_pub_use(tokens: &[TokenTree]) -> bool {
-    let [.., visibility, keyword] = tokens else { return false };
-    let is_restriction =
-        matches!(visibility, TokenTree::Group(group) if group.delimiter() == Delimiter::Parenthesis);
+    let [.., visibility, keyword] = tokens else {
+        return false;
+    };
+    let is_restriction = matches!(visibility, TokenTree::Group(group) if group.delimiter() == Delimiter::Parenthesis);
     is(keyword, "use") && (is(visibility, "pub") || is_restriction)
 }
 
@@ -104,10 +127,18 @@ fn imports_of(module: &Module, source: &Source, modules: &BTreeSet<Module>) -> V
                 continue;
             }
             let submodule = [&module[..], &[token.to_string()]].concat();
-            if is(token, "crate") || is(token, "super") || is(token, "self") || modules.contains(&submodule) {
+            if is(token, "crate")
+                || is(token, "super")
+                || is(token, "self")
+                || modules.contains(&submodule)
+            {
                 let is_reexport = ends_with_pub_use(&tokens[..at]);
                 for item in items(module.clone(), &tokens[at..]) {
-                    imports.push(Import { importer: module.clone(), item, is_reexport });
+                    imports.push(Import {
+                        importer: module.clone(),
+                        item,
+                        is_reexport,
+                    });
                 }
             }
         }
@@ -160,7 +191,10 @@ impl Modules {
             {
                 item = original;
             }
-            imports.entry(import.importer.clone()).or_default().insert(self.container(item).to_vec());
+            imports
+                .entry(import.importer.clone())
+                .or_default()
+                .insert(self.container(item).to_vec());
         }
         imports
     }
@@ -179,12 +213,20 @@ fn reachable<'a>(imports: &'a Imports, from: &'a [String]) -> BTreeSet<&'a [Stri
 
 /// Returns each largest set of modules that all import from each other, by their names.
 fn circles(imports: &Imports) -> BTreeSet<Vec<String>> {
-    let reached: BTreeMap<_, _> =
-        imports.keys().map(|module| (module.as_slice(), reachable(imports, module))).collect();
+    let reached: BTreeMap<_, _> = imports
+        .keys()
+        .map(|module| (module.as_slice(), reachable(imports, module)))
+        .collect();
     let mut circles = BTreeSet::new();
     for (module, others) in &reached {
-        let leads_back = |other: &[String]| reached.get(other).is_some_and(|back| back.contains(module));
-        let circle: Vec<_> = others.iter().copied().filter(|other| leads_back(other)).map(name).collect();
+        let leads_back =
+            |other: &[String]| reached.get(other).is_some_and(|back| back.contains(module));
+        let circle: Vec<_> = others
+            .iter()
+            .copied()
+            .filter(|other| leads_back(other))
+            .map(name)
+            .collect();
         if circle.len() > 1 {
             circles.insert(circle);
         }
@@ -197,11 +239,21 @@ fn directory_violations(sources: &[Source]) -> Vec<String> {
     let modules = Modules::read(sources);
     let mut between_siblings = Imports::new();
     for Import { importer, item, .. } in &modules.imports {
-        if let Some(fork) = importer.iter().zip(item).position(|(ours, theirs)| ours != theirs) {
-            between_siblings.entry(importer[..=fork].to_vec()).or_default().insert(item[..=fork].to_vec());
+        if let Some(fork) = importer
+            .iter()
+            .zip(item)
+            .position(|(ours, theirs)| ours != theirs)
+        {
+            between_siblings
+                .entry(importer[..=fork].to_vec())
+                .or_default()
+                .insert(item[..=fork].to_vec());
         }
     }
-    let parents = modules.all.iter().flat_map(|module| (2..module.len()).map(|len| &module[..len]));
+    let parents = modules
+        .all
+        .iter()
+        .flat_map(|module| (2..module.len()).map(|len| &module[..len]));
     let directories: BTreeSet<_> = parents.map(name).collect();
     let mut violations = Vec::new();
     for mut circle in circles(&between_siblings) {
@@ -222,7 +274,9 @@ fn file_violations(sources: &[Source], allowed: &[AllowedCircle]) -> Vec<String>
     for AllowedCircle { module, files_max } in allowed {
         let has_module = |circle: &Vec<String>| circle.iter().any(|member| member == module);
         if !large.iter().any(has_module) {
-            violations.push(format!("{module} is in no large circle; remove it from `ALLOWED_CIRCLES`"));
+            violations.push(format!(
+                "{module} is in no large circle; remove it from `ALLOWED_CIRCLES`"
+            ));
         }
         large.retain(|circle| !has_module(circle) || circle.len() > *files_max);
     }
@@ -250,7 +304,10 @@ fn import_cycle_is_reported() {
             Source::new("x/src/between.rs", between),
         ])
     };
-    assert_eq!(cycles_with("fn f() { crate::a::one::g() }"), ["x/src/a and x/src/b import from each other"]);
+    assert_eq!(
+        cycles_with("fn f() { crate::a::one::g() }"),
+        ["x/src/a and x/src/b import from each other"]
+    );
     assert!(cycles_with("use crate::c::Four; // crate::a").is_empty());
     assert!(cycles_with("#[cfg(test)]\nmod tests { use crate::a::One; }").is_empty());
 }
@@ -266,7 +323,10 @@ fn extensions_have_no_large_circle_of_files() {
 fn circle_of_five_files_is_reported() {
     let violations_with = |last: &str, allowed: &[AllowedCircle]| {
         let sources = [
-            Source::new("x/src/lib.rs", "pub use a::One; pub(crate) use self::d::Five;"),
+            Source::new(
+                "x/src/lib.rs",
+                "pub use a::One; pub(crate) use self::d::Five;",
+            ),
             Source::new("x/src/a/mod.rs", "fn f() { child::g() }"),
             Source::new("x/src/a/child.rs", "use crate::b::Three;"),
             Source::new("x/src/b.rs", "use super::c::Four;"),
@@ -276,13 +336,36 @@ fn circle_of_five_files_is_reported() {
         file_violations(&sources, allowed)
     };
     let found = violations_with("use crate::One;", &[]);
-    let files = "5 files import from each other: x/src/a, x/src/a/child, x/src/b, x/src/c, x/src/d;";
-    assert!(matches!(&found[..], [violation] if violation.starts_with(files)), "{found:?}");
-    assert!(violations_with("use crate::a::child::Two;", &[]).is_empty(), "four files are allowed");
-    assert!(violations_with("pub(crate) struct Five;", &[]).is_empty(), "a visibility is no import");
+    let files =
+        "5 files import from each other: x/src/a, x/src/a/child, x/src/b, x/src/c, x/src/d;";
+    assert!(
+        matches!(&found[..], [violation] if violation.starts_with(files)),
+        "{found:?}"
+    );
+    assert!(
+        violations_with("use crate::a::child::Two;", &[]).is_empty(),
+        "four files are allowed"
+    );
+    assert!(
+        violations_with("pub(crate) struct Five;", &[]).is_empty(),
+        "a visibility is no import"
+    );
 
-    let allow = |files_max| [AllowedCircle { module: "x/src/b", files_max }];
+    let allow = |files_max| {
+        [AllowedCircle {
+            module: "x/src/b",
+            files_max,
+        }]
+    };
     assert!(violations_with("use crate::One;", &allow(5)).is_empty());
-    assert_eq!(violations_with("use crate::One;", &allow(4)).len(), 1, "the circle has grown");
-    assert_eq!(violations_with("", &allow(5)).len(), 1, "the exception is not needed");
+    assert_eq!(
+        violations_with("use crate::One;", &allow(4)).len(),
+        1,
+        "the circle has grown"
+    );
+    assert_eq!(
+        violations_with("", &allow(5)).len(),
+        1,
+        "the exception is not needed"
+    );
 }

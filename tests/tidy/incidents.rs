@@ -12,11 +12,17 @@ struct Row<'a> {
 }
 
 fn rows(table: &str) -> impl Iterator<Item = Row<'_>> {
-    let lines = table.lines().filter_map(|line| line.trim_start_matches("//! ").strip_prefix("| "));
+    let lines = table
+        .lines()
+        .filter_map(|line| line.trim_start_matches("//! ").strip_prefix("| "));
     let rows = lines.filter_map(|line| {
         let mut cells = line.split(" | ");
         let (number, proof) = (cells.next()?, cells.nth(1)?);
-        Some(Row { number, proof, bugs: in_backticks(cells.next().unwrap_or_default()) })
+        Some(Row {
+            number,
+            proof,
+            bugs: in_backticks(cells.next().unwrap_or_default()),
+        })
     });
     rows.filter(|row| row.number.ends_with(|last: char| last.is_ascii_digit()))
 }
@@ -24,20 +30,34 @@ fn rows(table: &str) -> impl Iterator<Item = Row<'_>> {
 /// Returns true if `name` exists. It may be `module::test` in Raft's protocol tests, `path/file.rs::test`, a path, or a function name.
 fn exists(name: &str, sources: &[Source]) -> bool {
     let Some((place, test)) = name.split_once("::") else {
-        return root().join(name).exists() || sources.iter().any(|source| source.has_function(name));
+        return root().join(name).exists()
+            || sources.iter().any(|source| source.has_function(name));
     };
     let module_path = format!("raft/tests/protocol/{place}.rs");
-    sources.iter().any(|source| [place, &module_path].contains(&&*source.path) && source.has_function(test))
+    sources
+        .iter()
+        .any(|source| [place, &module_path].contains(&&*source.path) && source.has_function(test))
 }
 
 fn violations(row: &Row<'_>, sources: &[Source], caught: &str) -> Vec<String> {
-    let Row { number, proof, bugs } = row;
-    let tests: Vec<&str> = in_backticks(proof).into_iter().filter(|name| !name.contains(' ')).collect();
+    let Row {
+        number,
+        proof,
+        bugs,
+    } = row;
+    let tests: Vec<&str> = in_backticks(proof)
+        .into_iter()
+        .filter(|name| !name.contains(' '))
+        .collect();
     let missing = tests.iter().filter(|name| !exists(name, sources));
-    let uncaught = bugs.iter().filter(|bug| !caught.contains(&format!("\n| `{bug}` | ")));
-    let unproven = (tests.is_empty() && proof.len() <= 25).then_some(&"neither a test nor a reason");
+    let uncaught = bugs
+        .iter()
+        .filter(|bug| !caught.contains(&format!("\n| `{bug}` | ")));
+    let unproven =
+        (tests.is_empty() && proof.len() <= 25).then_some(&"neither a test nor a reason");
     let all = missing.chain(uncaught).chain(unproven);
-    all.map(|what| format!("incident {number} names {what}, which is not there")).collect()
+    all.map(|what| format!("incident {number} names {what}, which is not there"))
+        .collect()
 }
 
 fn assert_sound(table: &str) {
@@ -61,9 +81,15 @@ const SEEDED: [usize; 17] = [1, 2, 3, 4, 6, 8, 9, 10, 11, 13, 14, 15, 16, 18, 19
 fn paxos_pitfalls_are_complete_and_name_existing_tests() {
     let table = page("paxos/src/pitfalls.rs");
     assert!(
-        (1..=40).map(|number: usize| number.to_string()).eq(rows(&table).map(|row| row.number.to_owned()))
+        (1..=40)
+            .map(|number: usize| number.to_string())
+            .eq(rows(&table).map(|row| row.number.to_owned()))
     );
-    assert!(SEEDED.iter().all(|number| rows(&table).nth(number - 1).is_some_and(|row| !row.bugs.is_empty())));
+    assert!(SEEDED.iter().all(|number| {
+        rows(&table)
+            .nth(number - 1)
+            .is_some_and(|row| !row.bugs.is_empty())
+    }));
     assert_sound(&table);
 }
 
@@ -75,13 +101,25 @@ fn row_with_unknown_name_is_reported() {
         assert_eq!((found.len(), found[0].number), (1, "B7"));
         violations(&found[0], &sources, "\n| `a/bug` | it breaks |").len()
     };
-    for sound in
-        ["`a::holds`", "`holds`; `raft/tests/protocol/a.rs::holds`", "there is one thread, and no other"]
-    {
+    for sound in [
+        "`a::holds`",
+        "`holds`; `raft/tests/protocol/a.rs::holds`",
+        "there is one thread, and no other",
+    ] {
         assert_eq!(count(&format!("| B7 | x | {sound} |")), 0, "{sound}");
-        assert_eq!(count(&format!("//! | B7 | x | {sound} | `a/bug` |")), 0, "{sound}");
+        assert_eq!(
+            count(&format!("//! | B7 | x | {sound} | `a/bug` |")),
+            0,
+            "{sound}"
+        );
     }
-    for wrong in ["`a::hold`", "`b::holds`", "`hold`", "`tests/transcripts/raft/of_nothing.txt`", "because"] {
+    for wrong in [
+        "`a::hold`",
+        "`b::holds`",
+        "`hold`",
+        "`tests/transcripts/raft/of_nothing.txt`",
+        "because",
+    ] {
         assert_eq!(count(&format!("| B7 | x | {wrong} |")), 1, "{wrong}");
     }
     assert_eq!(count("//! | B7 | x | `holds` | `no/bug` |"), 1);

@@ -15,5 +15,10 @@ mod tree;
 /// Panics if there are violations, and lists 1 per line.
 fn assert_none(violations: impl IntoIterator<Item = String>) {
     let violations: Vec<String> = violations.into_iter().collect();
-    assert!(violations.is_empty(), "{} violations:\n{}\n", violations.len(), violations.join("\n"));
+    assert!(
+        violations.is_empty(),
+        "{} violations:\n{}\n",
+        violations.len(),
+        violations.join("\n")
+    );
 }

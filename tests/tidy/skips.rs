@@ -10,7 +10,9 @@ fn violation(line: &str, sources: &[Source]) -> Option<String> {
         Some((format!("tests/{suite}"), test.rsplit("::").next()?))
     });
     let is_there = named.is_some_and(|(suite, test)| {
-        sources.iter().any(|source| source.path.contains(&suite) && source.has_function(test))
+        sources
+            .iter()
+            .any(|source| source.path.contains(&suite) && source.has_function(test))
     });
     (!is_there).then(|| format!("tests/skips.txt: there is no such test: {line}"))
 }
@@ -23,10 +25,21 @@ fn every_test_that_is_skipped_exists() {
 
 #[test]
 fn skip_of_missing_test_is_reported() {
-    let sources = [Source::new("tests/a/b.rs", "fn holds() {}\nasync fn moves_on<E: Engine>() {}\n")];
+    let sources = [Source::new(
+        "tests/a/b.rs",
+        "fn holds() {}\nasync fn moves_on<E: Engine>() {}\n",
+    )];
     let is_violation = |line: &str| violation(line, &sources).is_some();
-    assert!(!is_violation("a, paxos: b::holds: why") && !is_violation("a, paxos: b::moves_on, its end: why"));
-    for wrong in ["a, paxos: b::moves: why", "c, paxos: b::holds: why", "a, paxos", ""] {
+    assert!(
+        !is_violation("a, paxos: b::holds: why")
+            && !is_violation("a, paxos: b::moves_on, its end: why")
+    );
+    for wrong in [
+        "a, paxos: b::moves: why",
+        "c, paxos: b::holds: why",
+        "a, paxos",
+        "",
+    ] {
         assert!(is_violation(wrong), "{wrong}");
     }
 }

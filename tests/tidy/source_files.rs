@@ -6,37 +6,70 @@ use crate::tree::{Source, files};
 const LINES_MAX: usize = 800;
 
 /// File and directory names that do not describe their contents.
-const EMPTY_NAMES: [&str; 7] = ["util", "utils", "common", "helper", "helpers", "types", "misc"];
+const EMPTY_NAMES: [&str; 7] = [
+    "util", "utils", "common", "helper", "helpers", "types", "misc",
+];
 
 fn module_comment_violation(source: &Source) -> Option<String> {
     let has_comment = source.text.starts_with("//! ");
-    (!has_comment).then(|| format!("{}: does not begin with a `//!` module comment", source.path))
+    (!has_comment).then(|| {
+        format!(
+            "{}: does not begin with a `//!` module comment",
+            source.path
+        )
+    })
 }
 
 fn length_violation(source: &Source) -> Option<String> {
     let lines = source.text.lines().count();
-    (lines > LINES_MAX)
-        .then(|| format!("{}: {lines} lines, at most {LINES_MAX}; split it by subject", source.path))
+    (lines > LINES_MAX).then(|| {
+        format!(
+            "{}: {lines} lines, at most {LINES_MAX}; split it by subject",
+            source.path
+        )
+    })
 }
 
 fn name_violation(source: &Source) -> Option<String> {
-    let mut parts = source.path.split('/').map(|part| part.trim_end_matches(".rs"));
+    let mut parts = source
+        .path
+        .split('/')
+        .map(|part| part.trim_end_matches(".rs"));
     let empty = parts.find(|part| EMPTY_NAMES.contains(part));
-    empty.map(|part| format!("{}: `{part}` names nothing; call it after what is inside", source.path))
+    empty.map(|part| {
+        format!(
+            "{}: `{part}` names nothing; call it after what is inside",
+            source.path
+        )
+    })
 }
 
 /// Returns true if a reader can skip any seeded bug in `line`: the bug is a whole `if` condition, or modifies an existing condition.
 fn bug_is_alone(line: &str) -> bool {
-    let Some((before, bug)) = line.split_once("mutated(\"") else { return true };
+    let Some((before, bug)) = line.split_once("mutated(\"") else {
+        return true;
+    };
     let before = before.trim_start();
     let is_statement = before.trim_end_matches('!') == "if " && bug.ends_with("\") {");
-    let changes_condition = ["|= ", "&= !", "^= "].iter().any(|change| before.ends_with(change));
+    let changes_condition = ["|= ", "&= !", "^= "]
+        .iter()
+        .any(|change| before.ends_with(change));
     before.starts_with("//") || is_statement || changes_condition
 }
 
 fn hidden_bugs(source: &Source) -> Vec<String> {
-    let lines = source.text.lines().enumerate().filter(|(_, line)| !bug_is_alone(line));
-    let violation = |(at, _)| format!("{}:{}: put the seeded bug on a line of its own", source.path, at + 1);
+    let lines = source
+        .text
+        .lines()
+        .enumerate()
+        .filter(|(_, line)| !bug_is_alone(line));
+    let violation = |(at, _)| {
+        format!(
+            "{}:{}: put the seeded bug on a line of its own",
+            source.path,
+            at + 1
+        )
+    };
     lines.map(violation).collect()
 }
 
@@ -51,7 +84,12 @@ fn seeded_bugs_are_on_lines_of_their_own() {
     ] {
         assert!(!bug_is_alone(hidden), "{hidden}");
     }
-    assert_none(files("rs").iter().filter(|source| !source.is_test()).flat_map(hidden_bugs));
+    assert_none(
+        files("rs")
+            .iter()
+            .filter(|source| !source.is_test())
+            .flat_map(hidden_bugs),
+    );
 }
 
 #[test]

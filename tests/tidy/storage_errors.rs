@@ -7,12 +7,21 @@ use crate::tokens::{inside, is, is_block, outside_tests, sequences, string};
 use crate::tree::{Source, files, page};
 
 /// The exempt paths: tests, test disks, and the log tool, whose output is self-explanatory.
-const EXEMPT: [&str; 4] =
-    ["storage-file/src/tool/", "storage-file/src/simulated", "storage-file/src/faulty.rs", "/tests.rs"];
+const EXEMPT: [&str; 4] = [
+    "storage-file/src/tool/",
+    "storage-file/src/simulated",
+    "storage-file/src/faulty.rs",
+    "/tests.rs",
+];
 
 /// The directories whose code decides whether a node accepts a log at its start.
-const STARTERS: [&str; 5] =
-    ["consensus-api/src/", "node/src/", "node/replica/src/", "raft/src/", "paxos/src/"];
+const STARTERS: [&str; 5] = [
+    "consensus-api/src/",
+    "node/src/",
+    "node/replica/src/",
+    "raft/src/",
+    "paxos/src/",
+];
 
 /// Returns the messages in `source` if it belongs to the file storage or defines `StorageError`.
 fn storage_messages(source: &Source) -> Vec<String> {
@@ -21,7 +30,8 @@ fn storage_messages(source: &Source) -> Vec<String> {
         "consensus-api/src/error.rs" => source.text.find("pub enum StorageError"),
         path => (path.starts_with("storage-file/src/") && is_checked).then_some(0),
     };
-    from.map(|from| messages(&outside_tests(&source.text[from..]))).unwrap_or_default()
+    from.map(|from| messages(&outside_tests(&source.text[from..])))
+        .unwrap_or_default()
 }
 
 /// Returns the string literals in `tokens`, except those of assertions and attributes, which are for programmers.
@@ -44,16 +54,28 @@ fn messages(tokens: &[TokenTree]) -> Vec<String> {
 
 /// Returns the messages of the functions in `source` that refuse a log.
 fn reasons(source: &Source) -> Vec<String> {
-    if !STARTERS.iter().any(|directory| source.path.starts_with(directory)) {
+    if !STARTERS
+        .iter()
+        .any(|directory| source.path.starts_with(directory))
+    {
         return Vec::new();
     }
     let sequences = sequences(&source.tokens());
-    let items =
-        sequences.iter().flat_map(|tokens| tokens.split_inclusive(|token| is(token, ";") || is_block(token)));
-    let functions = items.filter_map(|item| Some(&item[item.iter().position(|token| is(token, "fn"))?..]));
+    let items = sequences
+        .iter()
+        .flat_map(|tokens| tokens.split_inclusive(|token| is(token, ";") || is_block(token)));
+    let functions =
+        items.filter_map(|item| Some(&item[item.iter().position(|token| is(token, "fn"))?..]));
     let refusing = functions.filter(|function| {
-        let code = function.iter().cloned().collect::<TokenStream>().to_string().replace(' ', "");
-        let refuses = ["StartError::Log", "Self::Log", "refuse("].iter().any(|it| code.contains(it));
+        let code = function
+            .iter()
+            .cloned()
+            .collect::<TokenStream>()
+            .to_string()
+            .replace(' ', "");
+        let refuses = ["StartError::Log", "Self::Log", "refuse("]
+            .iter()
+            .any(|it| code.contains(it));
         refuses && (code.contains("StartError") || code.contains("->Self"))
     });
     refusing.flat_map(messages).collect()
@@ -61,22 +83,34 @@ fn reasons(source: &Source) -> Vec<String> {
 
 /// Returns the first fixed phrase of a message, by which an operator searches the page.
 fn first_phrase(sentence: &str) -> Option<&str> {
-    let fixed = sentence
-        .split('{')
-        .flat_map(|piece| piece.split_once('}').map_or(piece, |(_, rest)| rest).split(BREAKS));
+    let fixed = sentence.split('{').flat_map(|piece| {
+        piece
+            .split_once('}')
+            .map_or(piece, |(_, rest)| rest)
+            .split(BREAKS)
+    });
     fixed.map(str::trim).find(|piece| piece.contains(' '))
 }
 
 const BREAKS: [char; 6] = [';', ':', ',', '.', '(', ')'];
 
 fn unknown(source: &Source, page: &str) -> Vec<String> {
-    let quoted: Vec<String> = page.split('`').skip(1).step_by(2).map(normalize_whitespace).collect();
+    let quoted: Vec<String> = page
+        .split('`')
+        .skip(1)
+        .step_by(2)
+        .map(normalize_whitespace)
+        .collect();
     let sentences = storage_messages(source).into_iter().chain(reasons(source));
     let unknown = sentences.filter(|sentence| {
-        first_phrase(sentence).is_some_and(|words| !quoted.iter().any(|quoted| quoted.contains(words)))
+        first_phrase(sentence)
+            .is_some_and(|words| !quoted.iter().any(|quoted| quoted.contains(words)))
     });
     let violation = |sentence| {
-        format!("{}: has the message {sentence:?}, which docs/storage-errors.md does not list", source.path)
+        format!(
+            "{}: has the message {sentence:?}, which docs/storage-errors.md does not list",
+            source.path
+        )
     };
     unknown.map(violation).collect()
 }
@@ -106,6 +140,9 @@ fn undocumented_message_is_reported() {
 
     let text = "fn a() -> StartError { StartError::Log { problem: \"it is too \\\n    old\" } }\nfn b() { c(\"a word\") }";
     let found = unknown(&Source::new("raft/src/a.rs", text), "");
-    assert!(found.len() == 1 && found[0].contains("it is too old"), "{found:?}");
+    assert!(
+        found.len() == 1 && found[0].contains("it is too old"),
+        "{found:?}"
+    );
     assert!(unknown(&Source::new("transport-tcp/src/a.rs", text), "").is_empty());
 }

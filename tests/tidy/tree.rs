@@ -17,17 +17,24 @@ pub(crate) struct Source {
 
 impl Source {
     pub(crate) fn new(path: &str, text: &str) -> Self {
-        Self { path: path.into(), text: text.into() }
+        Self {
+            path: path.into(),
+            text: text.into(),
+        }
     }
 
     /// Returns true if the file defines a function called `name`.
     pub(crate) fn has_function(&self, name: &str) -> bool {
-        ["(", "<"].iter().any(|behind| self.text.contains(&format!("fn {name}{behind}")))
+        ["(", "<"]
+            .iter()
+            .any(|behind| self.text.contains(&format!("fn {name}{behind}")))
     }
 
     /// Returns true if the file contains only tests or benchmarks.
     pub(crate) fn is_test(&self) -> bool {
-        self.path.split('/').any(|part| matches!(part, "tests" | "benches" | "tests.rs"))
+        self.path
+            .split('/')
+            .any(|part| matches!(part, "tests" | "benches" | "tests.rs"))
     }
 
     /// Returns the tokens of the file, without documentation and tests.
@@ -38,7 +45,10 @@ impl Source {
 
 /// Returns the root directory of the workspace.
 pub(crate) fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this package is tests/tidy")
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .ancestors()
+        .nth(2)
+        .expect("this package is tests/tidy")
 }
 
 /// Returns the spans of `text` that are in backticks.
@@ -58,10 +68,15 @@ pub(crate) fn files(ending: &str) -> Vec<Source> {
     paths.retain(|path| path.extension().is_some_and(|found| found == ending));
     paths.sort();
     let read = |path: &PathBuf| {
-        let relative = path.strip_prefix(root()).expect("the walk begins at the root");
+        let relative = path
+            .strip_prefix(root())
+            .expect("the walk begins at the root");
         let parts: Vec<_> = relative.iter().map(|part| part.to_string_lossy()).collect();
         let text = fs::read_to_string(path).expect("source is UTF-8");
-        Source { path: parts.join("/"), text }
+        Source {
+            path: parts.join("/"),
+            text,
+        }
     };
     paths.iter().map(read).collect()
 }
@@ -69,7 +84,11 @@ pub(crate) fn files(ending: &str) -> Vec<Source> {
 fn walk(directory: &Path, paths: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(directory).expect("a readable directory") {
         let path = entry.expect("an entry of the tree").path();
-        let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
+        let name = path
+            .file_name()
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
         if path.is_dir() {
             let is_ours = !name.starts_with('.') && !["target", "kv-data"].contains(&name.as_str());
             if is_ours {
@@ -83,5 +102,10 @@ fn walk(directory: &Path, paths: &mut Vec<PathBuf>) {
 
 /// Returns the packages of the workspace, from `cargo metadata`.
 pub(crate) fn packages() -> Vec<Package> {
-    MetadataCommand::new().current_dir(root()).no_deps().exec().expect("cargo reads the manifests").packages
+    MetadataCommand::new()
+        .current_dir(root())
+        .no_deps()
+        .exec()
+        .expect("cargo reads the manifests")
+        .packages
 }

@@ -122,7 +122,9 @@ async fn accept_handshake(
         let (handshake, process) = Handshake::accept(&mut socket, source, registry).await?;
         Ok((socket, handshake, process))
     };
-    timeout(wait_max, handshake).await.unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
+    timeout(wait_max, handshake)
+        .await
+        .unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
 }
 
 /// Logs why an incoming connection was refused.
@@ -130,15 +132,20 @@ fn log_refusal(registry: &Registry, address: Caller, close_reason: &CloseReason)
     let me = registry.identity.node;
     match close_reason {
         CloseReason::Refused(_) => {} // logged already
-        CloseReason::Closed => debug!(%address, "an incoming connection was closed before its handshake"),
+        CloseReason::Closed => {
+            debug!(%address, "an incoming connection was closed before its handshake")
+        }
         CloseReason::Frame(FrameError::Magic { first: TLS_PREFIX }) => {
             let reason = format!(
                 "a connection from {address} uses TLS, and node {me} was given none; use TLS on all nodes or on none"
             );
             registry.report_unidentified_refusal(address, "encryption", &reason);
         }
-        CloseReason::Frame(FrameError::Magic { first: CLIENT_PREFIX }) => {
-            let reason = "a client dialled the members' port; give it the address of the client port";
+        CloseReason::Frame(FrameError::Magic {
+            first: CLIENT_PREFIX,
+        }) => {
+            let reason =
+                "a client dialled the members' port; give it the address of the client port";
             registry.log_dropped_connection(address, "client", &reason);
         }
         #[cfg(feature = "tls")]

@@ -18,7 +18,11 @@ pub(crate) struct JitteredBackoff {
 impl JitteredBackoff {
     /// Creates a backoff whose bound grows from `min` to `max`. Equal seeds give equal delays.
     pub(crate) fn new(min: Duration, max: Duration, seed: u64) -> Self {
-        Self { bounds: Backoff::new(min, max), bound: Duration::ZERO, prng: Prng(seed) }
+        Self {
+            bounds: Backoff::new(min, max),
+            bound: Duration::ZERO,
+            prng: Prng(seed),
+        }
     }
 
     /// Returns the next delay, and doubles the bound.

@@ -30,7 +30,11 @@ pub(crate) struct Batch {
 
 impl Batch {
     pub(crate) fn new(encoder: FrameEncoder) -> Self {
-        Self { encoder, pieces: VecDeque::new(), shared_buffer: BytesMut::new() }
+        Self {
+            encoder,
+            pieces: VecDeque::new(),
+            shared_buffer: BytesMut::new(),
+        }
     }
 
     /// Encodes and appends a frame.

@@ -16,7 +16,10 @@ impl Caller {
     /// Returns the caller with its listening `port`, which identifies a process better than the source port. Port 0 means unknown.
     pub(crate) fn listening_on(self, port: u16) -> Self {
         Self(self.0.map(|source| {
-            SocketAddr::new(source.ip().to_canonical(), if port == 0 { source.port() } else { port })
+            SocketAddr::new(
+                source.ip().to_canonical(),
+                if port == 0 { source.port() } else { port },
+            )
         }))
     }
 }

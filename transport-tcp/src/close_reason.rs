@@ -44,14 +44,22 @@ pub(crate) enum CloseReason {
 impl From<io::Error> for CloseReason {
     fn from(error: io::Error) -> Self {
         // TLS reports a closed TCP connection as `UnexpectedEof`; a plaintext stream returns 0 bytes instead.
-        if error.kind() == io::ErrorKind::UnexpectedEof { Self::Closed } else { Self::Io(error) }
+        if error.kind() == io::ErrorKind::UnexpectedEof {
+            Self::Closed
+        } else {
+            Self::Io(error)
+        }
     }
 }
 
 impl CloseReason {
     /// Chooses which of 2 failed attempts to report. A refusal, which the operator must fix, takes precedence over an unreachable address.
     pub(crate) fn or(self, next: Self) -> Self {
-        if matches!(self, Self::Refused(_) | Self::RefusedByPeer { .. }) { self } else { next }
+        if matches!(self, Self::Refused(_) | Self::RefusedByPeer { .. }) {
+            self
+        } else {
+            next
+        }
     }
 
     /// Returns whether the two nodes seem to have different secrets.

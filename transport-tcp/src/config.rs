@@ -83,7 +83,8 @@ impl TcpConfig {
     fn check_backoff(&self) -> Result<(), OptionError> {
         let (min, max) = (self.reconnect_wait_min, self.reconnect_wait_max);
         if max < min {
-            let problem = format!("is {max:?}; it must not be below reconnect_wait_min, which is {min:?}");
+            let problem =
+                format!("is {max:?}; it must not be below reconnect_wait_min, which is {min:?}");
             return Err(OptionError::new("reconnect_wait_max", problem));
         }
         Ok(())

@@ -53,7 +53,9 @@ impl Decoder {
     /// Returns the next complete frame, or `None` if more bytes are needed. After an error the stream is unusable.
     pub(crate) fn next(&mut self) -> Result<Option<(Kind, Frame)>, FrameError> {
         loop {
-            let Some(header) = self.header()? else { return Ok(None) };
+            let Some(header) = self.header()? else {
+                return Ok(None);
+            };
             let payload_len = header.payload_len() as usize; // checked against the limit, which is a usize
             if self.bytes.len() < payload_len {
                 return Ok(None);
@@ -62,9 +64,14 @@ impl Decoder {
             let payload = self.bytes.split_to(payload_len);
             let found = crc32c::crc32c(&payload);
             if found != header.payload_checksum {
-                return Err(FrameError::PayloadChecksum { found, stored: header.payload_checksum });
+                return Err(FrameError::PayloadChecksum {
+                    found,
+                    stored: header.payload_checksum,
+                });
             }
-            let Some(kind) = header.known_kind() else { continue };
+            let Some(kind) = header.known_kind() else {
+                continue;
+            };
             if header.group != GROUP {
                 continue; // frames of other consensus groups are skipped
             }
@@ -80,7 +87,8 @@ impl Decoder {
             return Bytes::copy_from_slice(&payload);
         }
         // The payload takes over this buffer; the bytes after the payload move to a new buffer.
-        let following = std::mem::replace(&mut self.bytes, BytesMut::with_capacity(self.read_bytes));
+        let following =
+            std::mem::replace(&mut self.bytes, BytesMut::with_capacity(self.read_bytes));
         self.bytes.extend_from_slice(&following);
         payload.freeze()
     }
@@ -96,10 +104,15 @@ impl Decoder {
         {
             return Err(FrameError::Magic { first });
         }
-        let Some(bytes) = self.bytes.first_chunk::<HEADER_BYTES>() else { return Ok(None) };
+        let Some(bytes) = self.bytes.first_chunk::<HEADER_BYTES>() else {
+            return Ok(None);
+        };
         let header = Header::decode(bytes)?;
         if header.version != self.version {
-            return Err(FrameError::Version { found: header.version, agreed: self.version });
+            return Err(FrameError::Version {
+                found: header.version,
+                agreed: self.version,
+            });
         }
         if header.payload_len() > self.payload_bytes_max as u64 {
             return Err(FrameError::TooLarge {
@@ -108,7 +121,10 @@ impl Decoder {
             });
         }
         if header.sequence != self.sequence {
-            return Err(FrameError::Sequence { found: header.sequence, expected: self.sequence });
+            return Err(FrameError::Sequence {
+                found: header.sequence,
+                expected: self.sequence,
+            });
         }
         if header.known_kind().is_none() && header.is_mandatory() {
             return Err(FrameError::Kind { kind: header.kind });
@@ -142,7 +158,10 @@ impl Decoder {
     fn reserve(&mut self) {
         let free_bytes = self.bytes.capacity() - self.bytes.len();
         let (missing, read_bytes_min) = match &self.header {
-            Some(header) => ((header.payload_len() as usize).saturating_sub(self.bytes.len()), 1),
+            Some(header) => (
+                (header.payload_len() as usize).saturating_sub(self.bytes.len()),
+                1,
+            ),
             None => (HEADER_BYTES, self.read_bytes / 8),
         };
         if free_bytes >= missing.max(read_bytes_min) {

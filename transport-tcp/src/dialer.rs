@@ -58,8 +58,11 @@ impl Dialer {
     /// Runs the reconnect loop until the task is aborted.
     pub(crate) async fn run(self) {
         let config = &self.registry.config;
-        let mut backoff =
-            JitteredBackoff::new(config.reconnect_wait_min, config.reconnect_wait_max, self.jitter_seed());
+        let mut backoff = JitteredBackoff::new(
+            config.reconnect_wait_min,
+            config.reconnect_wait_max,
+            self.jitter_seed(),
+        );
         let mut address_changes = self.addresses.watch();
         let mut peer_starts = self.registry.watch_incarnations(self.peer);
         let mut address_timeout = ADDRESS_TIMEOUT_MIN;
@@ -120,14 +123,19 @@ impl Dialer {
                 self.on_disconnected(&close_reason);
                 // A reset alone proves nothing: a live peer accepts the next connection.
                 let is_refused = matches!(&close_reason, CloseReason::Io(error) if error.kind() == std::io::ErrorKind::ConnectionRefused);
-                if matches!(close_reason, CloseReason::Refused(_) | CloseReason::RefusedByPeer { .. }) {
+                if matches!(
+                    close_reason,
+                    CloseReason::Refused(_) | CloseReason::RefusedByPeer { .. }
+                ) {
                     self.has_recorded_refusal.store(true, Ordering::Relaxed);
                 } else if is_refused && self.has_recorded_refusal.swap(false, Ordering::Relaxed) {
                     // The process of that handshake has ended. Its end during a TLS handshake also looks like a refusal.
                     self.registry.clear_refusal(self.peer);
                 }
                 if is_refused && std::mem::take(was_connected) {
-                    self.registry.inbox.push_event(TransportEvent::Down(self.peer));
+                    self.registry
+                        .inbox
+                        .push_event(TransportEvent::Down(self.peer));
                 }
                 Duration::ZERO
             }
@@ -137,9 +145,16 @@ impl Dialer {
     /// Returns a backoff seed that differs between nodes, incarnations, peers and purposes.
     fn jitter_seed(&self) -> u64 {
         let me = &self.registry.identity;
-        [me.incarnation.0, me.node.0, self.peer.0, self.purpose as u64]
-            .into_iter()
-            .fold(0, |seed: u64, part| (seed ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+        [
+            me.incarnation.0,
+            me.node.0,
+            self.peer.0,
+            self.purpose as u64,
+        ]
+        .into_iter()
+        .fold(0, |seed: u64, part| {
+            (seed ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        })
     }
 
     /// Dials the peer's addresses in order until a handshake with the peer succeeds.
@@ -150,13 +165,20 @@ impl Dialer {
     ) -> Result<Dialled, CloseReason> {
         let deadline = Instant::now() + self.registry.config.dial_wait_max;
         let candidates = self.addresses.candidates(sources);
-        let mut close_reason = CloseReason::NoAddress { address: String::new() };
+        let mut close_reason = CloseReason::NoAddress {
+            address: String::new(),
+        };
         for (tried, address) in candidates.iter().enumerate() {
             let untried_count = (candidates.len() - tried) as u32;
             let time_share = deadline.saturating_duration_since(Instant::now()) / untried_count;
-            match self.dial(address, address_timeout, Instant::now() + time_share).await {
+            match self
+                .dial(address, address_timeout, Instant::now() + time_share)
+                .await
+            {
                 Ok(found) if self.purpose == Purpose::Consensus => {
-                    return Ok(self.redial_earlier_candidates(found, &candidates[..tried]).await);
+                    return Ok(self
+                        .redial_earlier_candidates(found, &candidates[..tried])
+                        .await);
                 }
                 Ok(found) => return Ok(found),
                 Err(error) => close_reason = close_reason.or(error),
@@ -169,8 +191,13 @@ impl Dialer {
     /// again does the peer count as moved, which is then reported to all members.
     async fn redial_earlier_candidates(&self, mut found: Dialled, before: &[Arc<str>]) -> Dialled {
         for address in before {
-            if let Ok(redialled) =
-                self.dial(address, ADDRESS_TIMEOUT_MIN, Instant::now() + ADDRESS_TIMEOUT_MIN).await
+            if let Ok(redialled) = self
+                .dial(
+                    address,
+                    ADDRESS_TIMEOUT_MIN,
+                    Instant::now() + ADDRESS_TIMEOUT_MIN,
+                )
+                .await
             {
                 found = redialled;
                 break;
@@ -188,15 +215,26 @@ impl Dialer {
         address_timeout: Duration,
         deadline: Instant,
     ) -> Result<Dialled, CloseReason> {
-        let timed_out = || CloseReason::HandshakeTimeout { wait_max: self.registry.config.dial_wait_max };
-        let resolved = timeout_at(deadline, self.streams.resolve(name)).await.map_err(|_| timed_out())?;
+        let timed_out = || CloseReason::HandshakeTimeout {
+            wait_max: self.registry.config.dial_wait_max,
+        };
+        let resolved = timeout_at(deadline, self.streams.resolve(name))
+            .await
+            .map_err(|_| timed_out())?;
         let address = || name.to_string();
-        let addresses = resolved.map_err(|source| CloseReason::Unresolved { address: address(), source })?;
+        let addresses = resolved.map_err(|source| CloseReason::Unresolved {
+            address: address(),
+            source,
+        })?;
         let mut close_reason = CloseReason::NoAddress { address: address() };
         for (tried, address) in addresses.iter().enumerate() {
             let untried_count = (addresses.len() - tried) as u32;
             let time_share = deadline.saturating_duration_since(Instant::now()) / untried_count;
-            let wait_max = if addresses.len() == 1 { time_share } else { time_share.min(address_timeout) };
+            let wait_max = if addresses.len() == 1 {
+                time_share
+            } else {
+                time_share.min(address_timeout)
+            };
             match timeout(wait_max, self.connect_and_handshake(name, address))
                 .await
                 .unwrap_or(Err(CloseReason::HandshakeTimeout { wait_max }))
@@ -216,19 +254,33 @@ impl Dialer {
     ) -> Result<(Socket<ByteStream>, Handshake), CloseReason> {
         let stream = self.streams.dial(address).await?;
         let (security, identity) = (&self.registry.security, &self.registry.identity);
-        let mut socket =
-            security.connect(stream, identity, self.peer, self.streams.server_name(name)).await?;
+        let mut socket = security
+            .connect(stream, identity, self.peer, self.streams.server_name(name))
+            .await?;
         let refused = self.secret_refused.load(Ordering::Relaxed);
-        let key = security.secret.as_ref().map(|secret| secret.proving_key(refused));
-        let handshake =
-            Handshake::connect(&mut socket, &self.registry, self.peer, self.purpose, key.as_ref()).await;
+        let key = security
+            .secret
+            .as_ref()
+            .map(|secret| secret.proving_key(refused));
+        let handshake = Handshake::connect(
+            &mut socket,
+            &self.registry,
+            self.peer,
+            self.purpose,
+            key.as_ref(),
+        )
+        .await;
         match handshake {
             Ok(handshake) => Ok((socket, handshake)),
             Err(close_reason) => {
                 if close_reason.may_be_a_wrong_secret() {
                     self.secret_refused.store(!refused, Ordering::Relaxed);
                 }
-                Err(refusal_from_tls_alert(close_reason, identity.node, self.peer))
+                Err(refusal_from_tls_alert(
+                    close_reason,
+                    identity.node,
+                    self.peer,
+                ))
             }
         }
     }
@@ -244,7 +296,9 @@ impl Dialer {
             } else {
                 info!(%peer, %address, "connected");
             }
-            self.registry.inbox.push_event(TransportEvent::Connected(peer));
+            self.registry
+                .inbox
+                .push_event(TransportEvent::Connected(peer));
         }
     }
 
@@ -253,9 +307,12 @@ impl Dialer {
         let peer = self.peer;
         match close_reason {
             CloseReason::Refused(refusal) => {
-                self.registry.record_refusal(peer, refusal.code(), &refusal.to_string());
+                self.registry
+                    .record_refusal(peer, refusal.code(), &refusal.to_string());
             }
-            CloseReason::RefusedByPeer { code, reason } => self.registry.record_refusal(peer, *code, reason),
+            CloseReason::RefusedByPeer { code, reason } => {
+                self.registry.record_refusal(peer, *code, reason)
+            }
             _ => {}
         }
         let address = printable(&self.addresses.all());
@@ -266,7 +323,9 @@ impl Dialer {
         }
         if self.outbox.close() {
             info!(%peer, address, reason = %close_reason, "unreachable");
-            self.registry.inbox.push_event(TransportEvent::Unreachable(peer));
+            self.registry
+                .inbox
+                .push_event(TransportEvent::Unreachable(peer));
         } else {
             debug!(%peer, address, reason = %close_reason, "still unreachable");
         }
@@ -280,7 +339,11 @@ impl Dialer {
                 "node {peer} does not answer at {address}: {close_reason}; start it there, or correct its address"
             )
         };
-        if is_problem && self.addresses.record_outage(reason(), self.registry.config.silence_max) {
+        if is_problem
+            && self
+                .addresses
+                .record_outage(reason(), self.registry.config.silence_max)
+        {
             warn!(%peer, address, reason = %close_reason, "peer is unreachable; start it there, or correct its address");
         }
     }
@@ -302,11 +365,13 @@ impl Dialer {
             // The halves of a TCP stream need no lock.
             Ok(mut stream) => {
                 let (incoming, outgoing) = stream.split();
-                self.exchange(incoming, outgoing, handshake, process, pongs).await
+                self.exchange(incoming, outgoing, handshake, process, pongs)
+                    .await
             }
             Err(socket) => {
                 let (incoming, outgoing) = tokio::io::split(socket);
-                self.exchange(incoming, outgoing, handshake, process, pongs).await
+                self.exchange(incoming, outgoing, handshake, process, pongs)
+                    .await
             }
         }
     }
@@ -322,14 +387,24 @@ impl Dialer {
     ) -> CloseReason {
         let idle_timeout = self.registry.config.silence_max;
         let idle = IdleTimer::default();
-        let Handshake { encoder, mut decoder, .. } = handshake;
+        let Handshake {
+            encoder,
+            mut decoder,
+            ..
+        } = handshake;
         let rate = self.registry.config.bulk_bytes_per_second_max;
-        let mut rate = rate.filter(|_| self.purpose == Purpose::Bulk).map(RateLimit::new);
+        let mut rate = rate
+            .filter(|_| self.purpose == Purpose::Bulk)
+            .map(RateLimit::new);
         let write = async {
             let mut batch = Batch::new(encoder);
             let mut frames: Vec<(Lane, Frame)> = Vec::new();
             loop {
-                if self.outbox.take(&mut frames, self.registry.config.write_bytes_max).await {
+                if self
+                    .outbox
+                    .take(&mut frames, self.registry.config.write_bytes_max)
+                    .await
+                {
                     process.count_ping();
                     batch.push(Kind::Ping, Lane::Control, &Frame::default());
                 }

@@ -32,7 +32,17 @@ impl DialledProcess {
         outbox: Arc<Outbox>,
     ) -> (Arc<Self>, watch::Sender<u64>) {
         let (counter, pongs) = watch::channel(0);
-        (Arc::new(Self { incarnation, store, address, outbox, pings: AtomicU64::new(0), pongs }), counter)
+        (
+            Arc::new(Self {
+                incarnation,
+                store,
+                address,
+                outbox,
+                pings: AtomicU64::new(0),
+                pongs,
+            }),
+            counter,
+        )
     }
 
     /// Counts a ping. Must be called before the ping is written.
@@ -47,6 +57,8 @@ impl DialledProcess {
             return false;
         }
         self.outbox.request_ping();
-        timeout(wait_max, pongs.wait_for(|pongs| *pongs > earlier)).await.is_ok_and(|pong| pong.is_ok())
+        timeout(wait_max, pongs.wait_for(|pongs| *pongs > earlier))
+            .await
+            .is_ok_and(|pong| pong.is_ok())
     }
 }

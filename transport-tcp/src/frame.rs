@@ -50,14 +50,25 @@ pub(crate) enum Kind {
 
 impl Kind {
     fn from_u8(kind: u8) -> Option<Self> {
-        [Self::Hello, Self::Refusal, Self::Message, Self::Ping, Self::Pong, Self::Proof]
-            .into_iter()
-            .find(|known| *known as u8 == kind)
+        [
+            Self::Hello,
+            Self::Refusal,
+            Self::Message,
+            Self::Ping,
+            Self::Pong,
+            Self::Proof,
+        ]
+        .into_iter()
+        .find(|known| *known as u8 == kind)
     }
 
     /// Returns the header flags. A receiver may skip a ping or pong that it does not know, but no other kind.
     fn flags(self) -> u16 {
-        if matches!(self, Self::Ping | Self::Pong) { 0 } else { MANDATORY }
+        if matches!(self, Self::Ping | Self::Pong) {
+            0
+        } else {
+            MANDATORY
+        }
     }
 }
 
@@ -76,9 +87,13 @@ pub(crate) enum FrameError {
     TooLarge { bytes: u64, bytes_max: usize },
     #[error("frame {found} arrived where frame {expected} was due")]
     Sequence { found: u32, expected: u32 },
-    #[error("a frame of the unknown kind {kind}, which must not be skipped: it is from a newer version")]
+    #[error(
+        "a frame of the unknown kind {kind}, which must not be skipped: it is from a newer version"
+    )]
     Kind { kind: u8 },
-    #[error("a frame uses the field {field}, which this version keeps at 0: it is from a newer version")]
+    #[error(
+        "a frame uses the field {field}, which this version keeps at 0: it is from a newer version"
+    )]
     Reserved { field: &'static str },
     #[error("a frame of kind {kind:?} has no place here")]
     Unexpected { kind: Kind },
@@ -89,7 +104,9 @@ pub(crate) enum FrameError {
 /// Guesses the protocol of another service, for the operator who configured its address.
 fn likely_protocol(first: [u8; 2]) -> &'static str {
     match &first {
-        b"HT" | b"GE" | b"PO" | b"PU" | b"HE" | b"DE" | b"OP" | b"CO" | b"PR" => "; it may speak HTTP",
+        b"HT" | b"GE" | b"PO" | b"PU" | b"HE" | b"DE" | b"OP" | b"CO" | b"PR" => {
+            "; it may speak HTTP"
+        }
         [0x16, 0x03] => "; it may speak TLS",
         b"SS" => "; it may speak SSH",
         _ => "",
@@ -171,7 +188,17 @@ impl Header {
                 return Err(FrameError::Reserved { field });
             }
         }
-        Ok(Self { version, kind, flags, lane, head_len, body_len, group, sequence, payload_checksum })
+        Ok(Self {
+            version,
+            kind,
+            flags,
+            lane,
+            head_len,
+            body_len,
+            group,
+            sequence,
+            payload_checksum,
+        })
     }
 
     pub(crate) fn known_kind(&self) -> Option<Kind> {
@@ -189,7 +216,10 @@ pub(crate) struct FrameEncoder {
 impl FrameEncoder {
     /// Creates an encoder for the handshake.
     pub(crate) const fn new() -> Self {
-        Self { version: VERSION_UNAGREED, sequence: 0 }
+        Self {
+            version: VERSION_UNAGREED,
+            sequence: 0,
+        }
     }
 
     pub(crate) fn agree(&mut self, version: u8) {
@@ -197,7 +227,12 @@ impl FrameEncoder {
     }
 
     /// Returns the header of the next frame, and advances the sequence number. The caller has checked that the lengths are below 2^32.
-    pub(crate) fn next_header(&mut self, kind: Kind, lane: Lane, frame: &Frame) -> [u8; HEADER_BYTES] {
+    pub(crate) fn next_header(
+        &mut self,
+        kind: Kind,
+        lane: Lane,
+        frame: &Frame,
+    ) -> [u8; HEADER_BYTES] {
         let sequence = self.sequence;
         self.sequence = sequence.wrapping_add(1);
         Header {
@@ -216,7 +251,10 @@ impl FrameEncoder {
 
     /// Encodes a complete frame without a body, such as a hello, a refusal or a pong.
     pub(crate) fn encode_frame(&mut self, kind: Kind, head: Bytes) -> Vec<u8> {
-        let frame = Frame { head, body: Bytes::new() };
+        let frame = Frame {
+            head,
+            body: Bytes::new(),
+        };
         let mut bytes = self.next_header(kind, Lane::Control, &frame).to_vec();
         bytes.extend_from_slice(&frame.head);
         bytes

@@ -52,10 +52,16 @@ impl Handshake {
             && let Some(key) = key
         {
             let proof = key.proof(Side::Caller, &sent, &received);
-            peer_io.send(Kind::Proof, Bytes::copy_from_slice(&proof)).await?;
+            peer_io
+                .send(Kind::Proof, Bytes::copy_from_slice(&proof))
+                .await?;
             let proof = peer_io.receive(Kind::Proof).await?;
             if !key.is_proof(&proof, Side::Called, &sent, &received) {
-                return Err(Refusal::WrongSecret { me: local_hello.from, peer }.into());
+                return Err(Refusal::WrongSecret {
+                    me: local_hello.from,
+                    peer,
+                }
+                .into());
             }
         }
         Ok(peer_io.finish(&peer_hello, agreement))
@@ -97,17 +103,35 @@ impl Handshake {
         source: Caller,
     ) -> Result<(Agreement, Arc<PeerProcess>), CloseReason> {
         let (me, peer) = (registry.identity.node, peer_hello.from);
-        registry.security.check_caller(peer_io.socket, &registry.identity, peer)?;
+        registry
+            .security
+            .check_caller(peer_io.socket, &registry.identity, peer)?;
         let local_hello = registry.hello(peer, peer_hello.purpose)?;
-        let agreement = peer_hello.agree(&local_hello).map_err(|refusal| match refusal {
-            Refusal::SameNode { node } => {
-                let called = Caller(peer_io.socket.get_ref().as_tcp().and_then(|tcp| tcp.local_addr().ok()));
-                Refusal::OwnId { node, called, caller: source.listening_on(peer_hello.port) }
-            }
-            refusal => refusal,
-        })?;
+        let agreement = peer_hello
+            .agree(&local_hello)
+            .map_err(|refusal| match refusal {
+                Refusal::SameNode { node } => {
+                    let called = Caller(
+                        peer_io
+                            .socket
+                            .get_ref()
+                            .as_tcp()
+                            .and_then(|tcp| tcp.local_addr().ok()),
+                    );
+                    Refusal::OwnId {
+                        node,
+                        called,
+                        caller: source.listening_on(peer_hello.port),
+                    }
+                }
+                refusal => refusal,
+            })?;
         let sent: Bytes = local_hello.encode().into();
-        let secret = registry.security.secret.as_ref().filter(|_| agreement.proofs);
+        let secret = registry
+            .security
+            .secret
+            .as_ref()
+            .filter(|_| agreement.proofs);
         // A caller that must prove the secret is admitted only after its proof.
         let Some(secret) = secret else {
             let process = registry.admit_process(peer_hello, source).await?;
@@ -121,7 +145,9 @@ impl Handshake {
         };
         let process = registry.admit_process(peer_hello, source).await?;
         let proof = key.proof(Side::Called, received, &sent);
-        peer_io.send(Kind::Proof, Bytes::copy_from_slice(&proof)).await?;
+        peer_io
+            .send(Kind::Proof, Bytes::copy_from_slice(&proof))
+            .await?;
         Ok((agreement, process))
     }
 }
@@ -135,11 +161,17 @@ struct HandshakeIo<'a> {
 
 impl<'a> HandshakeIo<'a> {
     fn new(socket: &'a mut Socket<ByteStream>) -> Self {
-        Self { socket, encoder: FrameEncoder::new(), decoder: Decoder::new(HANDSHAKE_BYTES_MAX) }
+        Self {
+            socket,
+            encoder: FrameEncoder::new(),
+            decoder: Decoder::new(HANDSHAKE_BYTES_MAX),
+        }
     }
 
     async fn send(&mut self, kind: Kind, payload: Bytes) -> Result<(), CloseReason> {
-        self.socket.write_all(&self.encoder.encode_frame(kind, payload)).await?;
+        self.socket
+            .write_all(&self.encoder.encode_frame(kind, payload))
+            .await?;
         Ok(self.socket.flush().await?)
     }
 
@@ -168,7 +200,11 @@ impl<'a> HandshakeIo<'a> {
 
     /// Finishes the handshake: switches encoder and decoder to the negotiated parameters.
     fn finish(self, peer_hello: &Hello, agreement: Agreement) -> Handshake {
-        let Self { mut encoder, mut decoder, .. } = self;
+        let Self {
+            mut encoder,
+            mut decoder,
+            ..
+        } = self;
         encoder.agree(agreement.version);
         decoder.agree(agreement.version, agreement.frame_bytes_max);
         Handshake {

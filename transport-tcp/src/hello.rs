@@ -83,7 +83,12 @@ pub(crate) struct Agreement {
 }
 
 impl Hello {
-    pub(crate) fn new(identity: &Identity, to: NodeId, purpose: Purpose, frame_bytes_max: usize) -> Self {
+    pub(crate) fn new(
+        identity: &Identity,
+        to: NodeId,
+        purpose: Purpose,
+        frame_bytes_max: usize,
+    ) -> Self {
         Self {
             versions: VERSIONS,
             purpose,
@@ -154,7 +159,9 @@ impl Hello {
         let to = NodeId(bytes.get_u64_le());
         let store = StoreId(bytes.get_u128_le());
         let incarnation = Incarnation(bytes.get_u64_le());
-        let cluster = decode_name(&mut bytes).and_then(ClusterName::new).ok_or_else(malformed)?;
+        let cluster = decode_name(&mut bytes)
+            .and_then(ClusterName::new)
+            .ok_or_else(malformed)?;
         let engine = decode_name(&mut bytes).ok_or_else(malformed)?;
         if engine.is_empty() || engine.len() > ENGINE_BYTES_MAX {
             return Err(malformed());
@@ -188,24 +195,46 @@ impl Hello {
         let version = *self.versions.end().min(local_hello.versions.end());
         if !self.versions.contains(&version) || !local_hello.versions.contains(&version) {
             let (theirs, ours) = (self.versions.clone(), local_hello.versions.clone());
-            return Err(Refusal::Version { me, ours, peer, theirs });
+            return Err(Refusal::Version {
+                me,
+                ours,
+                peer,
+                theirs,
+            });
         }
         if self.cluster != local_hello.cluster {
             let (theirs, ours) = (self.cluster.clone(), local_hello.cluster.clone());
-            return Err(Refusal::Cluster { me, ours, peer, theirs });
+            return Err(Refusal::Cluster {
+                me,
+                ours,
+                peer,
+                theirs,
+            });
         }
         if self.engine != local_hello.engine {
             let (theirs, ours) = (self.engine.clone(), local_hello.engine.clone());
-            return Err(Refusal::Engine { me, ours, peer, theirs });
+            return Err(Refusal::Engine {
+                me,
+                ours,
+                peer,
+                theirs,
+            });
         }
         if peer == me && self.to != me && self.incarnation == local_hello.incarnation {
-            return Err(Refusal::OwnAddress { me, wanted: self.to });
+            return Err(Refusal::OwnAddress {
+                me,
+                wanted: self.to,
+            });
         }
         if peer == me {
             return Err(Refusal::SameNode { node: me });
         }
         if self.to != me {
-            return Err(Refusal::Address { peer, wanted: self.to, me });
+            return Err(Refusal::Address {
+                peer,
+                wanted: self.to,
+                me,
+            });
         }
         if self.store == local_hello.store && self.store != StoreId::default() {
             return Err(Refusal::SameStore { me, peer });
@@ -214,7 +243,11 @@ impl Hello {
         local_hello.check_demands_of(self)?;
         let frame_bytes_max = self.frame_bytes_max.min(local_hello.frame_bytes_max) as usize;
         let proofs = (self.demands | local_hello.demands) & feature::SECRET != 0;
-        Ok(Agreement { version, frame_bytes_max, proofs })
+        Ok(Agreement {
+            version,
+            frame_bytes_max,
+            proofs,
+        })
     }
 
     /// Checks that `self` offers all features that `other` requires.
@@ -223,8 +256,14 @@ impl Hello {
         let (demands, lacks) = (other.from, self.from);
         match features {
             0 => Ok(()),
-            features if features & feature::SECRET != 0 => Err(Refusal::NoSecret { demands, lacks }),
-            features => Err(Refusal::Feature { demands, lacks, features }),
+            features if features & feature::SECRET != 0 => {
+                Err(Refusal::NoSecret { demands, lacks })
+            }
+            features => Err(Refusal::Feature {
+                demands,
+                lacks,
+                features,
+            }),
         }
     }
 }

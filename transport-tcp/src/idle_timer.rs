@@ -29,7 +29,11 @@ impl IdleTimer {
         while idle_steps < STEPS {
             step();
             ticks.tick().await;
-            idle_steps = if self.is_active.swap(false, Ordering::Relaxed) { 0 } else { idle_steps + 1 };
+            idle_steps = if self.is_active.swap(false, Ordering::Relaxed) {
+                0
+            } else {
+                idle_steps + 1
+            };
         }
     }
 }

@@ -53,7 +53,13 @@ impl Item {
 impl Inbox {
     /// Queues an event that is not a frame.
     pub(crate) fn push_event(&self, event: TransportEvent) {
-        Self::add(self.state(), [Item { event, charge: None }]);
+        Self::add(
+            self.state(),
+            [Item {
+                event,
+                charge: None,
+            }],
+        );
     }
 
     /// Returns the sender for a new connection, and revokes the previous connection of that peer and purpose.
@@ -67,16 +73,29 @@ impl Inbox {
         state.connections += 1;
         let connection = state.connections;
         state.current.insert((from, purpose), connection);
-        let new =
-            || Arc::new(Budget { queued_bytes: AtomicUsize::new(0), bytes_max, capacity: Notify::new() });
+        let new = || {
+            Arc::new(Budget {
+                queued_bytes: AtomicUsize::new(0),
+                bytes_max,
+                capacity: Notify::new(),
+            })
+        };
         let budget = Arc::clone(state.budgets.entry((from, purpose)).or_insert_with(new));
         drop(state);
-        InboxSender { inbox: Arc::clone(self), from, purpose, connection, budget }
+        InboxSender {
+            inbox: Arc::clone(self),
+            from,
+            purpose,
+            connection,
+            budget,
+        }
     }
 
     /// Returns whether `peer` has an inbound consensus connection.
     pub(crate) fn has_inbound(&self, peer: NodeId) -> bool {
-        self.state().current.contains_key(&(peer, Purpose::Consensus))
+        self.state()
+            .current
+            .contains_key(&(peer, Purpose::Consensus))
     }
 
     /// Revokes all connections of `peer`, so that they deliver no more frames.
@@ -135,7 +154,10 @@ impl InboxSender {
             let bytes = ITEM_COST_BYTES + frame.len();
             self.budget.queued_bytes.fetch_add(bytes, Ordering::Relaxed);
             Item {
-                event: TransportEvent::Frame { from: self.from, frame },
+                event: TransportEvent::Frame {
+                    from: self.from,
+                    frame,
+                },
                 charge: Some((Arc::clone(&self.budget), bytes)),
             }
         });
@@ -147,7 +169,10 @@ impl InboxSender {
     pub(crate) async fn wait_for_capacity(&self) {
         loop {
             let capacity = self.budget.capacity.notified(); // registered before the check, so that no notification is lost
-            if !self.budget.is_exhausted(self.budget.queued_bytes.load(Ordering::Acquire)) {
+            if !self
+                .budget
+                .is_exhausted(self.budget.queued_bytes.load(Ordering::Acquire))
+            {
                 return;
             }
             capacity.await;

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use consensus_api::{Frame, Lane, NodeId, PeerConnection, PeerRefusal, PeerRefusalKind, SendError, StoreId};
+use consensus_api::{
+    Frame, Lane, NodeId, PeerConnection, PeerRefusal, PeerRefusalKind, SendError, StoreId,
+};
 use credentials::SharedDialer;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
@@ -52,8 +54,18 @@ impl Links {
         removed_peers: UnboundedSender<NodeId>,
     ) -> Self {
         let (by_peer, tasks, configured_peers) = (BTreeMap::new(), JoinSet::new(), peers.clone());
-        let mut links = Self { registry, runtime, dialer, by_peer, configured_peers, removed_peers, tasks };
-        peers.iter().for_each(|(peer, address)| links.add(peer, PeerAddresses::configured(address)));
+        let mut links = Self {
+            registry,
+            runtime,
+            dialer,
+            by_peer,
+            configured_peers,
+            removed_peers,
+            tasks,
+        };
+        peers
+            .iter()
+            .for_each(|(peer, address)| links.add(peer, PeerAddresses::configured(address)));
         links
     }
 
@@ -66,7 +78,10 @@ impl Links {
     pub(crate) fn set_address(&mut self, peer: NodeId, address: &str) {
         match self.by_peer.get(&peer) {
             Some(link) => link.addresses.set(address),
-            None => self.add(peer, PeerAddresses::from_log(address, self.configured_peers.address(peer))),
+            None => self.add(
+                peer,
+                PeerAddresses::from_log(address, self.configured_peers.address(peer)),
+            ),
         }
     }
 
@@ -98,10 +113,22 @@ impl Links {
                 secret_refused: AtomicBool::new(false),
                 has_recorded_refusal: AtomicBool::new(false),
             };
-            self.tasks.spawn_on(dialer.run().in_current_span(), &self.runtime)
+            self.tasks
+                .spawn_on(dialer.run().in_current_span(), &self.runtime)
         };
-        let dialers = [dial(Purpose::Consensus, &consensus), dial(Purpose::Bulk, &bulk)];
-        self.by_peer.insert(peer, Link { addresses, consensus, bulk, dialers });
+        let dialers = [
+            dial(Purpose::Consensus, &consensus),
+            dial(Purpose::Bulk, &bulk),
+        ];
+        self.by_peer.insert(
+            peer,
+            Link {
+                addresses,
+                consensus,
+                bulk,
+                dialers,
+            },
+        );
         while self.tasks.try_join_next().is_some() {} // reaps the dialers of removed peers
     }
 
@@ -112,7 +139,9 @@ impl Links {
 
     /// Removes a peer and ends its connections in both directions.
     pub(crate) fn forget(&mut self, peer: NodeId) {
-        let Some(link) = self.by_peer.remove(&peer) else { return };
+        let Some(link) = self.by_peer.remove(&peer) else {
+            return;
+        };
         link.dialers.iter().for_each(AbortHandle::abort);
         self.registry.remove(peer);
         self.registry.inbox.revoke(peer);
@@ -133,7 +162,10 @@ impl Links {
     }
 
     pub(crate) fn connections(&self) -> Vec<PeerConnection> {
-        let problem = |reason| PeerRefusal { kind: PeerRefusalKind::OutOfReach, reason };
+        let problem = |reason| PeerRefusal {
+            kind: PeerRefusalKind::OutOfReach,
+            reason,
+        };
         let connection = |(peer, link): (&NodeId, &Link)| PeerConnection {
             peer: *peer,
             address: link.addresses.address(),
@@ -141,7 +173,10 @@ impl Links {
             reach: link.consensus.connection_state(),
             // Whether the peer has an inbound connection to this node.
             calls: self.registry.inbox.has_inbound(*peer),
-            refusal: self.registry.refusal(*peer).or_else(|| link.addresses.problem().map(problem)),
+            refusal: self
+                .registry
+                .refusal(*peer)
+                .or_else(|| link.addresses.problem().map(problem)),
         };
         self.by_peer.iter().map(connection).collect()
     }

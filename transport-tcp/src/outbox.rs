@@ -133,7 +133,11 @@ impl Outbox {
         state.frame_bytes_max = frame_bytes_max;
         for queue in &mut state.lanes {
             queue.frames.retain(|frame| frame.len() <= frame_bytes_max);
-            queue.bytes = queue.frames.iter().map(|frame| FRAME_COST_BYTES + frame.len()).sum();
+            queue.bytes = queue
+                .frames
+                .iter()
+                .map(|frame| FRAME_COST_BYTES + frame.len())
+                .sum();
         }
     }
 

@@ -43,7 +43,10 @@ impl Sources {
     /// Returns the distinct addresses, starting with the address from the log.
     fn all(&self) -> Vec<Arc<str>> {
         let mut all = Vec::new();
-        for address in [&self.log, &self.configured, &self.suggested].into_iter().flatten() {
+        for address in [&self.log, &self.configured, &self.suggested]
+            .into_iter()
+            .flatten()
+        {
             if !all.contains(address) {
                 all.push(Arc::clone(address));
             }
@@ -55,7 +58,11 @@ impl Sources {
 impl PeerAddresses {
     /// Creates the addresses of a peer that is known from this node's configuration.
     pub(crate) fn configured(address: &str) -> Self {
-        Self::new(Sources { log: None, configured: Some(address.into()), suggested: None })
+        Self::new(Sources {
+            log: None,
+            configured: Some(address.into()),
+            suggested: None,
+        })
     }
 
     /// Creates the addresses of a peer that is known from the log, and possibly from the configuration too.
@@ -68,7 +75,10 @@ impl PeerAddresses {
     }
 
     fn new(sources: Sources) -> Self {
-        Self { sources: watch::Sender::new(sources), contact: Mutex::default() }
+        Self {
+            sources: watch::Sender::new(sources),
+            contact: Mutex::default(),
+        }
     }
 
     /// Sets the address from the log. Notifies the dialers, unless that address is already in use.
@@ -111,7 +121,9 @@ impl PeerAddresses {
     /// Returns the last working address, or else the first candidate.
     pub(crate) fn address(&self) -> Arc<str> {
         let working_address = self.contact().address.clone();
-        working_address.or_else(|| self.sources.borrow().all().into_iter().next()).unwrap_or_default()
+        working_address
+            .or_else(|| self.sources.borrow().all().into_iter().next())
+            .unwrap_or_default()
     }
 
     /// Returns all addresses, formatted for log lines.
@@ -126,13 +138,21 @@ impl PeerAddresses {
 
     /// Records that the peer is reachable. Returns the duration of the outage, if the outage was reported.
     pub(crate) fn end_outage(&self) -> Option<Duration> {
-        self.contact().outage.take().filter(|outage| outage.is_reported).map(|outage| outage.since.elapsed())
+        self.contact()
+            .outage
+            .take()
+            .filter(|outage| outage.is_reported)
+            .map(|outage| outage.since.elapsed())
     }
 
     /// Records that the peer is unreachable. Returns `true` once per outage, when the outage has lasted for `report_after`.
     pub(crate) fn record_outage(&self, reason: String, report_after: Duration) -> bool {
         let mut contact = self.contact();
-        let new = || Outage { since: Instant::now(), reason: Arc::default(), is_reported: false };
+        let new = || Outage {
+            since: Instant::now(),
+            reason: Arc::default(),
+            is_reported: false,
+        };
         let outage = contact.outage.get_or_insert_with(new);
         outage.reason = reason.into();
         let should_report = !outage.is_reported && outage.since.elapsed() >= report_after;

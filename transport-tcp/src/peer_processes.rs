@@ -28,7 +28,11 @@ pub(crate) struct PeerProcess {
 
 impl PeerProcess {
     fn new(incarnation: Incarnation, store: StoreId) -> Arc<Self> {
-        Arc::new(Self { incarnation, store, has_sent: AtomicBool::new(false) })
+        Arc::new(Self {
+            incarnation,
+            store,
+            has_sent: AtomicBool::new(false),
+        })
     }
 
     /// Records data received after the handshake, which proves that the process was alive when this node responded to its hello.
@@ -39,7 +43,11 @@ impl PeerProcess {
 
 impl PeerProcesses {
     pub(crate) fn new(first: Incarnation, store: StoreId) -> Self {
-        Self { current: PeerProcess::new(first, store), past: VecDeque::new(), recorded_store: None }
+        Self {
+            current: PeerProcess::new(first, store),
+            past: VecDeque::new(),
+            recorded_store: None,
+        }
     }
 
     /// Sets the store ID that the membership records for this peer, if any.
@@ -62,7 +70,11 @@ impl PeerProcesses {
     }
 
     /// Admits `process` if it is the current incarnation or may replace the current incarnation. Returns `None` to refuse.
-    pub(crate) fn admit(&mut self, process: Incarnation, store: StoreId) -> Option<Arc<PeerProcess>> {
+    pub(crate) fn admit(
+        &mut self,
+        process: Incarnation,
+        store: StoreId,
+    ) -> Option<Arc<PeerProcess>> {
         if process != self.current.incarnation {
             if !self.may_replace(process, store) {
                 return None;

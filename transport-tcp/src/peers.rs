@@ -41,7 +41,12 @@ impl Peers {
 
 impl<I: Into<NodeId>, A: ToString> FromIterator<(I, A)> for Peers {
     fn from_iter<T: IntoIterator<Item = (I, A)>>(pairs: T) -> Self {
-        Self(pairs.into_iter().map(|(id, address)| (id.into(), address.to_string())).collect())
+        Self(
+            pairs
+                .into_iter()
+                .map(|(id, address)| (id.into(), address.to_string()))
+                .collect(),
+        )
     }
 }
 
@@ -71,7 +76,10 @@ impl<I: Into<NodeId> + Copy, A: ToString, const N: usize> From<&[(I, A); N]> for
 
 impl<I: Into<NodeId> + Copy, A: ToString> From<&[(I, A)]> for Peers {
     fn from(pairs: &[(I, A)]) -> Self {
-        pairs.iter().map(|(id, address)| (*id, address.to_string())).collect()
+        pairs
+            .iter()
+            .map(|(id, address)| (*id, address.to_string()))
+            .collect()
     }
 }
 
@@ -83,12 +91,18 @@ impl<I: Into<NodeId> + Copy, A: ToString> From<&Vec<(I, A)>> for Peers {
 
 impl<I: Into<NodeId> + Copy, A: ToString> From<&BTreeMap<I, A>> for Peers {
     fn from(pairs: &BTreeMap<I, A>) -> Self {
-        pairs.iter().map(|(id, address)| (*id, address.to_string())).collect()
+        pairs
+            .iter()
+            .map(|(id, address)| (*id, address.to_string()))
+            .collect()
     }
 }
 
 impl<I: Into<NodeId> + Copy, A: ToString, S> From<&HashMap<I, A, S>> for Peers {
     fn from(pairs: &HashMap<I, A, S>) -> Self {
-        pairs.iter().map(|(id, address)| (*id, address.to_string())).collect()
+        pairs
+            .iter()
+            .map(|(id, address)| (*id, address.to_string()))
+            .collect()
     }
 }

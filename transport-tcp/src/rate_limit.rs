@@ -19,13 +19,21 @@ pub(crate) struct RateLimit {
 
 impl RateLimit {
     pub(crate) fn new(bytes_per_second: u64) -> Self {
-        Self { bytes_per_second: bytes_per_second.max(1), drained_at: Instant::now() }
+        Self {
+            bytes_per_second: bytes_per_second.max(1),
+            drained_at: Instant::now(),
+        }
     }
 
     /// Returns the maximum size of the next write.
     pub(crate) fn piece_bytes_max(&self) -> usize {
-        let in_a_burst = self.bytes_per_second.saturating_mul(BURST.as_millis() as u64) / 1000;
-        PIECE_BYTES_MAX.min(usize::try_from(in_a_burst).unwrap_or(PIECE_BYTES_MAX)).max(1)
+        let in_a_burst = self
+            .bytes_per_second
+            .saturating_mul(BURST.as_millis() as u64)
+            / 1000;
+        PIECE_BYTES_MAX
+            .min(usize::try_from(in_a_burst).unwrap_or(PIECE_BYTES_MAX))
+            .max(1)
     }
 
     /// Waits until the next write is allowed. Returns whether a wait was needed.

@@ -43,8 +43,17 @@ impl Reader {
         process: Arc<PeerProcess>,
         registry: &Arc<Registry>,
     ) -> Self {
-        let Handshake { peer, purpose, encoder, decoder, .. } = handshake;
-        let inbox_sender = registry.inbox.inbox_sender(peer, purpose, registry.config.inbox_bytes_max);
+        let Handshake {
+            peer,
+            purpose,
+            encoder,
+            decoder,
+            ..
+        } = handshake;
+        let inbox_sender =
+            registry
+                .inbox
+                .inbox_sender(peer, purpose, registry.config.inbox_bytes_max);
         let (idle_timeout, registry) = (registry.config.silence_max, Arc::clone(registry));
         Self {
             registry,
@@ -62,9 +71,12 @@ impl Reader {
     pub(crate) async fn run(mut self) {
         match self.read().await {
             close_reason @ (CloseReason::Frame(_) | CloseReason::IdleTimeout { .. }) => {
-                self.registry.log_closed_connection(self.peer, close_reason.name(), &close_reason);
+                self.registry
+                    .log_closed_connection(self.peer, close_reason.name(), &close_reason);
             }
-            close_reason => debug!(peer = %self.peer, reason = %close_reason, "closed a connection"),
+            close_reason => {
+                debug!(peer = %self.peer, reason = %close_reason, "closed a connection")
+            }
         }
     }
 

@@ -21,18 +21,41 @@ pub(crate) enum Refusal {
         "node {peer} speaks the protocol versions {} to {}, node {me} {} to {}; upgrade the older one",
         theirs.start(), theirs.end(), ours.start(), ours.end()
     )]
-    Version { me: NodeId, ours: RangeInclusive<u8>, peer: NodeId, theirs: RangeInclusive<u8> },
+    Version {
+        me: NodeId,
+        ours: RangeInclusive<u8>,
+        peer: NodeId,
+        theirs: RangeInclusive<u8>,
+    },
     #[error(
         "node {peer} belongs to the cluster {theirs:?}, node {me} to {ours:?}; correct the name or the address"
     )]
-    Cluster { me: NodeId, ours: ClusterName, peer: NodeId, theirs: ClusterName },
-    #[error("node {peer} runs the engine {theirs:?}, node {me} runs {ours:?}; run one engine on all nodes")]
-    Engine { me: NodeId, ours: String, peer: NodeId, theirs: String },
+    Cluster {
+        me: NodeId,
+        ours: ClusterName,
+        peer: NodeId,
+        theirs: ClusterName,
+    },
+    #[error(
+        "node {peer} runs the engine {theirs:?}, node {me} runs {ours:?}; run one engine on all nodes"
+    )]
+    Engine {
+        me: NodeId,
+        ours: String,
+        peer: NodeId,
+        theirs: String,
+    },
     #[error(
         "node {peer} looked for node {wanted} where node {me} answers; correct the address of node {wanted}"
     )]
-    Address { peer: NodeId, wanted: NodeId, me: NodeId },
-    #[error("node {me} reached itself at the address of node {wanted}; give each node an address of its own")]
+    Address {
+        peer: NodeId,
+        wanted: NodeId,
+        me: NodeId,
+    },
+    #[error(
+        "node {me} reached itself at the address of node {wanted}; give each node an address of its own"
+    )]
     OwnAddress { me: NodeId, wanted: NodeId },
     #[error(
         "node {peer} is not among the peers of node {me}; that is expected while either node waits to be added or catches up, and after its removal; otherwise correct their lists of peers"
@@ -46,15 +69,29 @@ pub(crate) enum Refusal {
     #[error(
         "two processes call themselves node {node}, at {called} and at {caller}; stop the wrong process, or give it a node ID and a data directory of its own"
     )]
-    OwnId { node: NodeId, called: Caller, caller: Caller },
+    OwnId {
+        node: NodeId,
+        called: Caller,
+        caller: Caller,
+    },
     #[error(
         "two processes call themselves node {node}: node {me} accepts the process at {admitted} and refuses the process at {refused}; stop the wrong process, or give it a node ID and a data directory of its own"
     )]
-    SecondProcess { me: NodeId, node: NodeId, admitted: Arc<str>, refused: Arc<str> },
+    SecondProcess {
+        me: NodeId,
+        node: NodeId,
+        admitted: Arc<str>,
+        refused: Arc<str>,
+    },
     #[error(
         "two processes call themselves node {node}: the member runs at {original}, so node {me} refuses the process at {clone}, which runs on a copy of its disk; stop the process at {clone} and delete its data"
     )]
-    ClonedDisk { me: NodeId, node: NodeId, original: Arc<str>, clone: Arc<str> },
+    ClonedDisk {
+        me: NodeId,
+        node: NodeId,
+        original: Arc<str>,
+        clone: Arc<str>,
+    },
     #[error(
         "node {peer} and node {me} run on the same store: one disk is a copy of the other; empty it and add its node anew"
     )]
@@ -62,7 +99,11 @@ pub(crate) enum Refusal {
     #[error(
         "node {demands} demands features of the protocol that node {lacks} lacks ({features:#x}); upgrade the older one"
     )]
-    Feature { demands: NodeId, lacks: NodeId, features: u32 },
+    Feature {
+        demands: NodeId,
+        lacks: NodeId,
+        features: u32,
+    },
     #[error(
         "node {demands} demands proof of a shared secret, and node {lacks} was given none; give all nodes the same"
     )]
@@ -73,7 +114,11 @@ pub(crate) enum Refusal {
     #[error(
         "the certificate of node {peer} is not accepted by node {me}: {problem}; give node {peer} one for its own name, valid now, that the authority of node {me} has signed"
     )]
-    Certificate { me: NodeId, peer: NodeId, problem: String },
+    Certificate {
+        me: NodeId,
+        peer: NodeId,
+        problem: String,
+    },
     #[cfg(feature = "tls")]
     #[error("{problem}; use TLS on all nodes or on none")]
     Encryption { problem: String },
@@ -134,6 +179,14 @@ pub(crate) const fn kind_of(code: u8) -> PeerRefusalKind {
 
 /// Decodes a refusal into its code and text. The text is untrusted, so control characters, which could garble a log or a terminal, are removed.
 pub(crate) fn decode_refusal(bytes: &[u8]) -> Result<(u8, String), FrameError> {
-    let (&code, text) = bytes.split_first().ok_or(FrameError::Malformed { what: "refusal" })?;
-    Ok((code, String::from_utf8_lossy(text).chars().filter(|c| !c.is_control()).collect()))
+    let (&code, text) = bytes
+        .split_first()
+        .ok_or(FrameError::Malformed { what: "refusal" })?;
+    Ok((
+        code,
+        String::from_utf8_lossy(text)
+            .chars()
+            .filter(|c| !c.is_control())
+            .collect(),
+    ))
 }

@@ -94,12 +94,22 @@ impl Registry {
             stores: HashMap::new(),
             unknown_peer_at: None,
         };
-        Self { identity, config, security, inbox, port, state: Mutex::new(state) }
+        Self {
+            identity,
+            config,
+            security,
+            inbox,
+            port,
+            state: Mutex::new(state),
+        }
     }
 
     /// Builds this node's hello for a connection with `to`.
     pub(crate) fn hello(&self, to: NodeId, purpose: Purpose) -> io::Result<Hello> {
-        let hello = Hello { port: self.port, ..Hello::new(&self.identity, to, purpose, MESSAGE_BYTES_MAX) };
+        let hello = Hello {
+            port: self.port,
+            ..Hello::new(&self.identity, to, purpose, MESSAGE_BYTES_MAX)
+        };
         Ok(match self.security.nonce()? {
             Some(nonce) => hello.with_proof(nonce),
             None => hello,
@@ -113,15 +123,25 @@ impl Registry {
         if state.peers.contains_key(&peer) {
             return Ok(());
         }
-        let is_due = state.unknown_peer_at.is_none_or(|at| now >= at + UNKNOWN_PEER_INTERVAL);
-        if let Some(address) =
-            source.listening_on(peer_hello.port).0.filter(|_| is_due && peer_hello.port != 0)
+        let is_due = state
+            .unknown_peer_at
+            .is_none_or(|at| now >= at + UNKNOWN_PEER_INTERVAL);
+        if let Some(address) = source
+            .listening_on(peer_hello.port)
+            .0
+            .filter(|_| is_due && peer_hello.port != 0)
         {
             state.unknown_peer_at = Some(now);
             drop(state);
-            self.inbox.push_event(TransportEvent::UnknownPeer { peer, address: address.to_string() });
+            self.inbox.push_event(TransportEvent::UnknownPeer {
+                peer,
+                address: address.to_string(),
+            });
         }
-        Err(Refusal::UnknownPeer { peer, me: self.identity.node })
+        Err(Refusal::UnknownPeer {
+            peer,
+            me: self.identity.node,
+        })
     }
 
     /// Admits the process behind an inbound connection that has passed all other checks. Refuses unknown nodes, clones and duplicate
@@ -136,7 +156,12 @@ impl Registry {
         match self.running_original(peer_hello).await {
             Some(original) if original.incarnation != peer_hello.incarnation => {
                 let (me, original) = (self.identity.node, Arc::clone(&original.address));
-                Err(Refusal::ClonedDisk { me, node: peer_hello.from, original, clone: address })
+                Err(Refusal::ClonedDisk {
+                    me,
+                    node: peer_hello.from,
+                    original,
+                    clone: address,
+                })
             }
             original => self.replace_process(peer_hello, address, original.is_some()),
         }
@@ -147,8 +172,10 @@ impl Registry {
     async fn running_original(&self, peer_hello: &Hello) -> Option<Arc<DialledProcess>> {
         let dialled = {
             let state = self.state();
-            let dialled =
-                state.dialled.get(&peer_hello.from).filter(|dialled| dialled.store == peer_hello.store)?;
+            let dialled = state
+                .dialled
+                .get(&peer_hello.from)
+                .filter(|dialled| dialled.store == peer_hello.store)?;
             let processes = state.processes.get(&peer_hello.from);
             let needs_probe = if dialled.incarnation == peer_hello.incarnation {
                 processes.is_some_and(|processes| processes.have_replaced(peer_hello.incarnation))
@@ -172,7 +199,10 @@ impl Registry {
         let mut state = self.state();
         let (incarnation, store) = (peer_hello.incarnation, peer_hello.store);
         let recorded = state.stores.get(&peer).copied();
-        let processes = state.processes.entry(peer).or_insert_with(|| PeerProcesses::new(incarnation, store));
+        let processes = state
+            .processes
+            .entry(peer)
+            .or_insert_with(|| PeerProcesses::new(incarnation, store));
         processes.set_store(recorded);
         let is_readmitted = processes.have_replaced(incarnation);
         if is_original {
@@ -188,12 +218,19 @@ impl Registry {
             });
         };
         state.admitted_from.insert(peer, address);
-        state.peers.entry(peer).and_modify(|refusal| *refusal = None);
+        state
+            .peers
+            .entry(peer)
+            .and_modify(|refusal| *refusal = None);
         if let Some(known) = state.incarnations.get(&peer).filter(|_| !is_readmitted) {
             known.send_if_modified(|known| known.replace(incarnation) != Some(incarnation));
         }
         // A single return may be a delayed hello. Two processes that keep replacing each other must be reported.
-        let report = if is_readmitted { state.readmissions.may_log(peer) } else { None };
+        let report = if is_readmitted {
+            state.readmissions.may_log(peer)
+        } else {
+            None
+        };
         drop(state);
         if let Some(withheld) = report {
             let reason = "another process with this node id had replaced it, and is gone; if this continues, there are two";
@@ -206,7 +243,10 @@ impl Registry {
     /// growing intervals.
     pub(crate) fn record_refusal(&self, peer: NodeId, code: u8, reason: &str) {
         if let Some(refusal) = self.state().peers.get_mut(&peer) {
-            *refusal = Some(PeerRefusal { kind: kind_of(code), reason: printable(reason).into() });
+            *refusal = Some(PeerRefusal {
+                kind: kind_of(code),
+                reason: printable(reason).into(),
+            });
         }
         self.report_refusal(peer, code, reason);
     }
@@ -227,11 +267,19 @@ impl Registry {
             return;
         };
         debug!(%peer, reason, withheld, "refused"); // the node logs the event
-        self.inbox.push_event(TransportEvent::Refused { peer: Some(peer), reason });
+        self.inbox.push_event(TransportEvent::Refused {
+            peer: Some(peer),
+            reason,
+        });
     }
 
     /// Logs an inbound connection that was closed before a hello. Throttled per source address and cause.
-    pub(crate) fn log_dropped_connection(&self, address: Caller, cause: &'static str, reason: &dyn Display) {
+    pub(crate) fn log_dropped_connection(
+        &self,
+        address: Caller,
+        cause: &'static str,
+        reason: &dyn Display,
+    ) {
         let report = self.state().callers.may_log((address.ip(), cause));
         if let Some(withheld) = report {
             warn!(%address, %reason, withheld, "refused a connection");
@@ -241,7 +289,12 @@ impl Registry {
     }
 
     /// Reports the refusal of an unidentified connection to the node. Throttled per source address and cause.
-    pub(crate) fn report_unidentified_refusal(&self, address: Caller, cause: &'static str, reason: &str) {
+    pub(crate) fn report_unidentified_refusal(
+        &self,
+        address: Caller,
+        cause: &'static str,
+        reason: &str,
+    ) {
         let reason = printable(reason);
         let report = self.state().callers.may_log((address.ip(), cause));
         let Some(withheld) = report else {
@@ -249,11 +302,17 @@ impl Registry {
             return;
         };
         debug!(%address, reason, withheld, "refused"); // the node logs the event
-        self.inbox.push_event(TransportEvent::Refused { peer: None, reason });
+        self.inbox
+            .push_event(TransportEvent::Refused { peer: None, reason });
     }
 
     /// Logs that a peer's connection was closed because of an error. Throttled per peer and cause.
-    pub(crate) fn log_closed_connection(&self, peer: NodeId, cause: &'static str, reason: &dyn Display) {
+    pub(crate) fn log_closed_connection(
+        &self,
+        peer: NodeId,
+        cause: &'static str,
+        reason: &dyn Display,
+    ) {
         let report = self.state().closings.may_log((peer, cause));
         if let Some(withheld) = report {
             warn!(%peer, %reason, withheld, "closed a connection");
@@ -264,7 +323,10 @@ impl Registry {
 
     /// Clears the last refusal, because `peer` has accepted this node or no longer listens.
     pub(crate) fn clear_refusal(&self, peer: NodeId) {
-        self.state().peers.entry(peer).and_modify(|refusal| *refusal = None);
+        self.state()
+            .peers
+            .entry(peer)
+            .and_modify(|refusal| *refusal = None);
     }
 
     /// Records the process that responds at the peer's address.
@@ -278,7 +340,11 @@ impl Registry {
 
     /// Returns a receiver that changes whenever a new incarnation of `peer` connects.
     pub(crate) fn watch_incarnations(&self, peer: NodeId) -> watch::Receiver<Option<Incarnation>> {
-        self.state().incarnations.entry(peer).or_default().subscribe()
+        self.state()
+            .incarnations
+            .entry(peer)
+            .or_default()
+            .subscribe()
     }
 
     /// Sets the store ID that the membership records for `member`, if any.

@@ -73,7 +73,9 @@ impl Security {
     ) -> Result<Socket<ByteStream>, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let stream = tls.connect(stream, &identity.cluster, identity.node, peer, host).await?;
+            let stream = tls
+                .connect(stream, &identity.cluster, identity.node, peer, host)
+                .await?;
             return Ok(Socket::Tls(stream));
         }
         let _ = (identity, peer, host);
@@ -82,13 +84,18 @@ impl Security {
 
     /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
     /// protocol handshake can refuse the peer with a reason.
-    pub(crate) async fn accept(&self, stream: ByteStream) -> Result<Socket<ByteStream>, CloseReason> {
+    pub(crate) async fn accept(
+        &self,
+        stream: ByteStream,
+    ) -> Result<Socket<ByteStream>, CloseReason> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
             let mut stream = stream;
             if stream.peek().await?.ok_or(CloseReason::Closed)? != PLAIN {
                 let accepted = tls.accept(stream).await;
-                return Ok(Socket::Tls(accepted.map_err(|error| CloseReason::Tls { error })?));
+                return Ok(Socket::Tls(
+                    accepted.map_err(|error| CloseReason::Tls { error })?,
+                ));
             }
             return Ok(Socket::Plain(stream));
         }
@@ -106,7 +113,9 @@ impl Security {
         if let Some(local_tls) = &self.tls {
             let me = identity.node;
             return match socket {
-                Socket::Tls(stream) => tls::check_peer(local_tls, stream, &identity.cluster, me, peer),
+                Socket::Tls(stream) => {
+                    tls::check_peer(local_tls, stream, &identity.cluster, me, peer)
+                }
                 Socket::Plain(_) => Err(Refusal::Encryption {
                     problem: format!("node {me} demands TLS, and node {peer} called without"),
                 }),
@@ -119,7 +128,11 @@ impl Security {
 
 /// Converts an I/O error during the handshake into a refusal if the error is a TLS alert. A peer's rejection of this node's certificate
 /// surfaces only at that point.
-pub(crate) fn refusal_from_tls_alert(close_reason: CloseReason, me: NodeId, peer: NodeId) -> CloseReason {
+pub(crate) fn refusal_from_tls_alert(
+    close_reason: CloseReason,
+    me: NodeId,
+    peer: NodeId,
+) -> CloseReason {
     #[cfg(feature = "tls")]
     if let CloseReason::Io(error) = &close_reason
         && let Some(refusal) = tls::refusal_in(error, me, peer)

@@ -11,8 +11,8 @@ use std::task::{Context, Poll};
 use consensus_api::health::Findings;
 use consensus_api::internal::{ignore_poison, lock};
 use consensus_api::{
-    Address, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
-    TransportEvent,
+    Address, Frame, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport,
+    TransportError, TransportEvent,
 };
 use credentials::{Dialer, Incoming, Resolver, Secret, SharedDialer, TcpDialer};
 use tokio::net::{TcpListener, ToSocketAddrs};
@@ -68,15 +68,23 @@ impl Tcp {
     ///
     /// # Errors
     /// If `me` has no address, or cannot listen on it.
-    pub async fn bind(me: impl Into<NodeId>, peers: impl Into<Peers>) -> Result<Self, TransportError> {
+    pub async fn bind(
+        me: impl Into<NodeId>,
+        peers: impl Into<Peers>,
+    ) -> Result<Self, TransportError> {
         let (me, peers) = (me.into(), peers.into());
         let Some(address) = peers.address(me) else {
-            return Err(TransportError(format!("node {me} is not among its peers; add its own address")));
+            return Err(TransportError(format!(
+                "node {me} is not among its peers; add its own address"
+            )));
         };
         let own_address: Address = address
             .parse()
             .map_err(|problem| TransportError(format!("cannot listen on {address}: {problem}")))?;
-        let others = peers.iter().filter(|(peer, _)| *peer != me).map(|(_, address)| address);
+        let others = peers
+            .iter()
+            .filter(|(peer, _)| *peer != me)
+            .map(|(_, address)| address);
         let listener = match listen_address::resolve(&own_address, others).await {
             Ok(addresses) => TcpListener::bind(&addresses[..]).await,
             Err(error) => Err(error),
@@ -89,11 +97,15 @@ impl Tcp {
     ///
     /// # Errors
     /// If the address cannot be listened on.
-    pub async fn listen(address: impl ToSocketAddrs + ToString) -> Result<Listener, TransportError> {
+    pub async fn listen(
+        address: impl ToSocketAddrs + ToString,
+    ) -> Result<Listener, TransportError> {
         let name = address.to_string();
         let listener = match name.parse::<Address>() {
             Ok(address) => TcpListener::bind(address.to_string()).await,
-            Err(problem) => TcpListener::bind(address).await.map_err(|_| io::Error::other(problem)),
+            Err(problem) => TcpListener::bind(address)
+                .await
+                .map_err(|_| io::Error::other(problem)),
         };
         Listener::new(listener, &name)
     }
@@ -108,7 +120,12 @@ impl Tcp {
         incoming: impl Into<Incoming>,
     ) -> Self {
         let incoming = incoming.into();
-        Self::new(me.into(), peers.into(), incoming.local_addr(), Source::Incoming(incoming))
+        Self::new(
+            me.into(),
+            peers.into(),
+            incoming.local_addr(),
+            Source::Incoming(incoming),
+        )
     }
 
     fn new(me: NodeId, peers: Peers, local_addr: SocketAddr, source: Source) -> Self {
@@ -156,7 +173,10 @@ impl Tcp {
     /// attached.
     #[must_use]
     pub fn with_dialer(self, dialer: impl Dialer) -> Self {
-        Self { dialer: Some(SharedDialer::new(dialer)), ..self }
+        Self {
+            dialer: Some(SharedDialer::new(dialer)),
+            ..self
+        }
     }
 
     /// Returns the address that the transport listens on, or `0.0.0.0:0` if its connections do not come from a TCP listener.
@@ -166,24 +186,32 @@ impl Tcp {
 
     /// Validates and normalises the address of each peer.
     fn check_peers(&self) -> Result<(), TransportError> {
-        let Stage::Bound(peers) = &mut *self.stage() else { return Ok(()) };
+        let Stage::Bound(peers) = &mut *self.stage() else {
+            return Ok(());
+        };
         // This node's own address may be empty; otherwise it is advertised to peers.
         let is_own_empty_address = |peer, address: &str| peer == self.me && address.is_empty();
-        for (peer, address) in
-            peers.clone().iter().filter(|(peer, address)| !is_own_empty_address(*peer, address))
+        for (peer, address) in peers
+            .clone()
+            .iter()
+            .filter(|(peer, address)| !is_own_empty_address(*peer, address))
         {
             let checked = match self.dialer {
                 Some(_) => self.check_address(address).map_err(|problem| problem.0),
                 // A configured address may have port 0.
-                None => {
-                    address.parse::<Address>().map(|parsed| parsed.to_string()).map_err(|e| e.to_string())
-                }
+                None => address
+                    .parse::<Address>()
+                    .map(|parsed| parsed.to_string())
+                    .map_err(|e| e.to_string()),
             };
             if peer == self.me && checked.is_err() {
-                tracing::warn!("{address:?} is no address of this node, so the others get none for it");
+                tracing::warn!(
+                    "{address:?} is no address of this node, so the others get none for it"
+                );
                 continue;
             }
-            let wrong = |problem| TransportError(format!("node {peer} cannot be dialled: {problem}"));
+            let wrong =
+                |problem| TransportError(format!("node {peer} cannot be dialled: {problem}"));
             peers.set(peer, checked.map_err(wrong)?);
         }
         Ok(())
@@ -221,7 +249,9 @@ impl Transport for Tcp {
         let incoming = match source {
             Source::Incoming(incoming) => incoming,
             Source::Unregistered(listener) => TcpListener::from_std(listener)
-                .map_err(|error| TransportError(format!("cannot listen on {}: {error}", self.local_addr)))?
+                .map_err(|error| {
+                    TransportError(format!("cannot listen on {}: {error}", self.local_addr))
+                })?
                 .into(),
         };
         let (config, security) = (self.config.clone(), self.security.clone());
@@ -234,7 +264,13 @@ impl Transport for Tcp {
         ));
         let (removed_sender, removed_peers) = mpsc::unbounded_channel();
         let dialer = self.dialer.clone().unwrap_or_default();
-        let mut links = Links::new(Arc::clone(&registry), runtime, dialer, peers, removed_sender);
+        let mut links = Links::new(
+            Arc::clone(&registry),
+            runtime,
+            dialer,
+            peers,
+            removed_sender,
+        );
         links.spawn(Acceptor::new(incoming, registry, removed_peers).run());
         *stage = Stage::Attached(links);
         Ok(())
@@ -251,7 +287,9 @@ impl Transport for Tcp {
         if self.pending_events.is_empty() {
             self.inbox.take(&mut self.pending_events, cx);
         }
-        self.pending_events.pop_front().map_or(Poll::Pending, |item| Poll::Ready(item.release()))
+        self.pending_events
+            .pop_front()
+            .map_or(Poll::Pending, |item| Poll::Ready(item.release()))
     }
 
     fn frame_bytes_max(&self) -> usize {
@@ -276,7 +314,10 @@ impl Transport for Tcp {
         if address.is_empty() {
             return Ok(String::new());
         }
-        self.dialer.clone().unwrap_or_default().check_address(address)
+        self.dialer
+            .clone()
+            .unwrap_or_default()
+            .check_address(address)
     }
 
     fn advertised_address(&self) -> Option<String> {
@@ -287,9 +328,15 @@ impl Transport for Tcp {
         };
         let own_address = configured.address(self.me)?;
         if self.dialer.is_some() {
-            return self.check_address(own_address).ok().filter(|address| !address.is_empty());
+            return self
+                .check_address(own_address)
+                .ok()
+                .filter(|address| !address.is_empty());
         }
-        let others = configured.iter().filter(|(peer, _)| *peer != self.me).map(|(_, address)| address);
+        let others = configured
+            .iter()
+            .filter(|(peer, _)| *peer != self.me)
+            .map(|(_, address)| address);
         listen_address::advertised(own_address, others)
     }
 
@@ -331,7 +378,10 @@ impl Listener {
             let listener = bound?;
             let local_addr = listener.local_addr()?;
             // Not tied to this runtime, because the node may run on another.
-            Ok(Self { listener: listener.into_std()?, local_addr })
+            Ok(Self {
+                listener: listener.into_std()?,
+                local_addr,
+            })
         };
         listen().map_err(|error: io::Error| {
             TransportError(match error.kind() {
@@ -353,6 +403,11 @@ impl Listener {
 
     /// Creates the transport of node `me`. If `peers` includes `me`, that entry is the address at which the other nodes dial this node.
     pub fn with_peers(self, me: impl Into<NodeId>, peers: impl Into<Peers>) -> Tcp {
-        Tcp::new(me.into(), peers.into(), self.local_addr, Source::Unregistered(self.listener))
+        Tcp::new(
+            me.into(),
+            peers.into(),
+            self.local_addr,
+            Source::Unregistered(self.listener),
+        )
     }
 }

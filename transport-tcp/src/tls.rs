@@ -92,12 +92,26 @@ impl Tls {
     ///
     /// # Errors
     /// If a certificate or the key is invalid.
-    pub fn from_pem(certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<Self, TransportError> {
-        Ok(Self::new(None, Sources::new(certificate, key, authority).load()?))
+    pub fn from_pem(
+        certificate: &[u8],
+        key: &[u8],
+        authority: &[u8],
+    ) -> Result<Self, TransportError> {
+        Ok(Self::new(
+            None,
+            Sources::new(certificate, key, authority).load()?,
+        ))
     }
 
     fn new(files: Option<Sources>, configs: TlsConfigs) -> Self {
-        Self { shared: Arc::new(Mutex::new(Shared { files, configs, name: None })), names_hosts: false }
+        Self {
+            shared: Arc::new(Mutex::new(Shared {
+                files,
+                configs,
+                name: None,
+            })),
+            names_hosts: false,
+        }
     }
 
     /// Switches to certificates that name hosts instead of nodes, as with web servers. A node checks that a peer's certificate matches the
@@ -105,7 +119,10 @@ impl Tls {
     /// certificate can impersonate any member: use a CA that signs only the members' certificates, or add a shared secret.
     #[must_use]
     pub fn naming_hosts(self) -> Self {
-        Self { names_hosts: true, ..self }
+        Self {
+            names_hosts: true,
+            ..self
+        }
     }
 
     /// Reloads the files. New connections use the new certificates; existing connections are not affected.
@@ -125,7 +142,12 @@ impl Tls {
     ///
     /// # Errors
     /// If a certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes then.
-    pub fn replace(&self, certificate: &[u8], key: &[u8], authority: &[u8]) -> Result<(), TransportError> {
+    pub fn replace(
+        &self,
+        certificate: &[u8],
+        key: &[u8],
+        authority: &[u8],
+    ) -> Result<(), TransportError> {
         self.install(Sources::new(certificate, key, authority).load()?)
     }
 
@@ -170,7 +192,11 @@ impl Tls {
         peer: NodeId,
         host: Option<String>,
     ) -> Result<Box<TlsStream<ByteStream>>, CloseReason> {
-        let name = if self.names_hosts { host_name(host, peer) } else { server_name(cluster, peer) };
+        let name = if self.names_hosts {
+            host_name(host, peer)
+        } else {
+            server_name(cluster, peer)
+        };
         let name = name.map_err(|problem| Refusal::Encryption { problem })?;
         let client = Arc::clone(&self.shared().configs.client);
         match TlsConnector::from(client).connect(name, stream).await {
@@ -194,9 +220,14 @@ impl Tls {
 
     /// Runs the TLS handshake on an accepted connection. The peer must present a certificate of the cluster. [`check_peer`] checks the name
     /// once the hello has identified the node.
-    pub(crate) async fn accept(&self, stream: ByteStream) -> Result<Box<TlsStream<ByteStream>>, io::Error> {
+    pub(crate) async fn accept(
+        &self,
+        stream: ByteStream,
+    ) -> Result<Box<TlsStream<ByteStream>>, io::Error> {
         let server = Arc::clone(&self.shared().configs.server);
-        Ok(Box::new(TlsAcceptor::from(server).accept(stream).await?.into()))
+        Ok(Box::new(
+            TlsAcceptor::from(server).accept(stream).await?.into(),
+        ))
     }
 
     fn shared(&self) -> MutexGuard<'_, Shared> {
@@ -237,11 +268,19 @@ pub(crate) fn check_peer(
 pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<Refusal> {
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
         rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
-            Some(Refusal::Certificate { me, peer, problem: error.to_string() })
+            Some(Refusal::Certificate {
+                me,
+                peer,
+                problem: error.to_string(),
+            })
         }
         rustls::Error::AlertReceived(alert) => {
             let problem = format!("its alert is {alert:?}");
-            Some(Refusal::Certificate { me: peer, peer: me, problem })
+            Some(Refusal::Certificate {
+                me: peer,
+                peer: me,
+                problem,
+            })
         }
         _ => None,
     }
@@ -250,13 +289,17 @@ pub(crate) fn refusal_in(error: &io::Error, me: NodeId, peer: NodeId) -> Option<
 /// Returns the operator message for a failed inbound TLS handshake, or `None` if the error is not about certificates.
 pub(crate) fn failure_message(error: &io::Error, me: NodeId, address: Caller) -> Option<String> {
     let refused = |remedy| {
-        format!("node {me} does not accept the certificate of a caller from {address}: {error}; {remedy}")
+        format!(
+            "node {me} does not accept the certificate of a caller from {address}: {error}; {remedy}"
+        )
     };
     match error.get_ref()?.downcast_ref::<rustls::Error>()? {
-        rustls::Error::InvalidCertificate(problem) => Some(refused(tls::remedy_for_certificate(problem))),
-        rustls::Error::NoCertificatesPresented => {
-            Some(refused("the caller must present a certificate that the cluster's authority has signed"))
+        rustls::Error::InvalidCertificate(problem) => {
+            Some(refused(tls::remedy_for_certificate(problem)))
         }
+        rustls::Error::NoCertificatesPresented => Some(refused(
+            "the caller must present a certificate that the cluster's authority has signed",
+        )),
         rustls::Error::AlertReceived(alert) => Some(format!(
             "a caller from {address} does not accept the certificate of node {me}: its alert is {alert:?}; {}",
             tls::remedy_for_alert(*alert)
@@ -283,16 +326,26 @@ fn host_name(host: Option<String>, peer: NodeId) -> Result<ServerName<'static>, 
 
 impl Sources {
     fn new<S: Into<Source>>(certificate: S, key: S, authority: S) -> Self {
-        Self { certificate: certificate.into(), key: key.into(), authority: authority.into() }
+        Self {
+            certificate: certificate.into(),
+            key: key.into(),
+            authority: authority.into(),
+        }
     }
 
     fn load(&self) -> Result<TlsConfigs, TransportError> {
-        let (certificate, key, authority) =
-            (self.certificate.read()?, self.key.read()?, self.authority.read()?);
+        let (certificate, key, authority) = (
+            self.certificate.read()?,
+            self.key.read()?,
+            self.authority.read()?,
+        );
         let own_certificate = Certificate::parse(&certificate, &key, "the node's")?;
-        let authorities =
-            tls::authorities(&authority, "give the authority that signs the members' certificates")?;
-        let server = own_certificate.server(tls::callers(Arc::clone(&authorities), false)?, APPLICATION)?;
+        let authorities = tls::authorities(
+            &authority,
+            "give the authority that signs the members' certificates",
+        )?;
+        let server =
+            own_certificate.server(tls::callers(Arc::clone(&authorities), false)?, APPLICATION)?;
         let client = tls::caller(authorities, Some(&own_certificate), APPLICATION)?;
         let mut audit = CertificateAudit::default();
         audit.add_certificate(&own_certificate, &self.certificate);
@@ -303,7 +356,12 @@ impl Sources {
             &authority,
             &self.authority,
         );
-        Ok(TlsConfigs { server, client, certificate: own_certificate.leaf(), audit })
+        Ok(TlsConfigs {
+            server,
+            client,
+            certificate: own_certificate.leaf(),
+            audit,
+        })
     }
 }
 

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    ClusterName, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId, Transport, TransportEvent,
+    ClusterName, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId, Transport,
+    TransportEvent,
 };
 use quorate_transport_tcp::{Listener, Tcp};
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
@@ -40,8 +41,9 @@ fn attach(listener: Listener, node: u64, peers: [(u64, std::net::SocketAddr); 2]
 
 async fn next_frame(tcp: &mut Tcp) -> Frame {
     loop {
-        let next =
-            timeout(TIMEOUT, poll_fn(|cx| tcp.poll_arrival(cx))).await.expect("an event arrives in time");
+        let next = timeout(TIMEOUT, poll_fn(|cx| tcp.poll_arrival(cx)))
+            .await
+            .expect("an event arrives in time");
         if let TransportEvent::Frame { frame, .. } = next {
             return frame;
         }
@@ -51,12 +53,22 @@ async fn next_frame(tcp: &mut Tcp) -> Frame {
 /// Simulates a follower that keeps log entries, which arrive between short-lived large frames.
 #[tokio::test]
 async fn retained_frame_holds_little_extra_memory() {
-    let (a, b) = (Tcp::listen("127.0.0.1:0").await.unwrap(), Tcp::listen("127.0.0.1:0").await.unwrap());
+    let (a, b) = (
+        Tcp::listen("127.0.0.1:0").await.unwrap(),
+        Tcp::listen("127.0.0.1:0").await.unwrap(),
+    );
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let (mut a, mut b) = (attach(a, 1, peers), attach(b, 2, peers));
-    for (entry_bytes, count, bytes_per_entry_max) in [(18, 2_000, 500), (40 << 10, 200, 100 << 10)] {
-        let entry = Frame { head: Bytes::from_static(b"entry"), body: vec![1; entry_bytes].into() };
-        let other = Frame { head: vec![2; 30 << 10].into(), body: Bytes::new() };
+    for (entry_bytes, count, bytes_per_entry_max) in [(18, 2_000, 500), (40 << 10, 200, 100 << 10)]
+    {
+        let entry = Frame {
+            head: Bytes::from_static(b"entry"),
+            body: vec![1; entry_bytes].into(),
+        };
+        let other = Frame {
+            head: vec![2; 30 << 10].into(),
+            body: Bytes::new(),
+        };
         let mut retained = Vec::with_capacity(count);
         let before = allocated_bytes();
         for _ in 0..count {

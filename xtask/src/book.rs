@@ -31,7 +31,11 @@ pub(crate) fn build(project: &Project) -> Result<()> {
         let read = |path: &str| std::fs::read(html.join(path)).ok();
         dead.extend(dead_links(page.strip_prefix(&html)?.as_str(), read));
     }
-    ensure!(dead.is_empty(), "the book has dead links:\n{}", dead.join("\n"));
+    ensure!(
+        dead.is_empty(),
+        "the book has dead links:\n{}",
+        dead.join("\n")
+    );
     println!("the book is at {html}/index.html");
     Ok(())
 }
@@ -48,7 +52,10 @@ fn copy_sources(sh: &Shell, to: &Utf8Path) -> Result<()> {
         if !copied.insert(path.clone()) {
             continue;
         }
-        ensure!(sh.path_exists(&path), "a page links to {path}, which does not exist");
+        ensure!(
+            sh.path_exists(&path),
+            "a page links to {path}, which does not exist"
+        );
         let contents = match Utf8Path::new(&path).extension() {
             Some("md") => replace_links(&sh.read_file(&path)?, |target| {
                 queue.push(resolve(&path, target));
@@ -75,19 +82,30 @@ fn is_image(path: &str) -> bool {
 /// Returns the path that a file has in the sources of the book.
 fn path_in_book(path: &str) -> String {
     let is_unchanged = is_image(path) || Utf8Path::new(path).extension() == Some("md");
-    if is_unchanged { path.to_owned() } else { format!("{}.md", path.trim_end_matches('/')) }
+    if is_unchanged {
+        path.to_owned()
+    } else {
+        format!("{}.md", path.trim_end_matches('/'))
+    }
 }
 
 /// Returns a page that shows a source file, or the names in a directory.
 fn source_page(sh: &Shell, path: &str) -> Result<String> {
     let text = if sh.current_dir().join(path).is_dir() {
         let entries = sh.read_dir(path)?;
-        entries.iter().filter_map(|entry| entry.file_name()?.to_str()).collect::<Vec<_>>().join("\n")
+        entries
+            .iter()
+            .filter_map(|entry| entry.file_name()?.to_str())
+            .collect::<Vec<_>>()
+            .join("\n")
     } else {
         sh.read_file(path)?
     };
     let language = Utf8Path::new(path).extension().unwrap_or("text");
-    Ok(format!("# {path}\n\n~~~~~~{language}\n{}\n~~~~~~\n", text.trim_end()))
+    Ok(format!(
+        "# {path}\n\n~~~~~~{language}\n{}\n~~~~~~\n",
+        text.trim_end()
+    ))
 }
 
 /// Returns the path of `target`, which is relative to the file `from`.
@@ -115,7 +133,15 @@ fn replace_links(markdown: &str, mut replace: impl FnMut(&str) -> String) -> Str
         while let Some((before, after)) = rest.split_once(opening).filter(|_| !is_code) {
             let (path, after) = after.split_at(after.find([')', '#', '\n']).unwrap_or(after.len()));
             let is_local = !path.is_empty() && !path.contains(':');
-            result.extend([before, opening, &if is_local { replace(path) } else { path.to_owned() }]);
+            result.extend([
+                before,
+                opening,
+                &if is_local {
+                    replace(path)
+                } else {
+                    path.to_owned()
+                },
+            ]);
             rest = after;
         }
         result.push_str(rest);
@@ -125,7 +151,10 @@ fn replace_links(markdown: &str, mut replace: impl FnMut(&str) -> String) -> Str
 
 fn html_pages(directory: &Utf8Path) -> Result<Vec<Utf8PathBuf>> {
     let mut pages = Vec::new();
-    for entry in directory.read_dir_utf8().with_context(|| format!("cannot list {directory}"))? {
+    for entry in directory
+        .read_dir_utf8()
+        .with_context(|| format!("cannot list {directory}"))?
+    {
         let path = entry?.into_path();
         if path.is_dir() {
             pages.extend(html_pages(&path)?);
@@ -140,14 +169,26 @@ fn html_pages(directory: &Utf8Path) -> Result<Vec<Utf8PathBuf>> {
 fn dead_links(page: &str, read: impl Fn(&str) -> Option<Vec<u8>>) -> Vec<String> {
     let text = |path: &str| read(path).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
     let html = text(page).unwrap_or_default();
-    let tags = ["<a href=\"", "<img src=\""].into_iter().flat_map(|tag| html.split(tag).skip(1));
-    let links = tags.filter_map(|rest| rest.split('"').next()).filter(|link| !link.contains(':'));
+    let tags = ["<a href=\"", "<img src=\""]
+        .into_iter()
+        .flat_map(|tag| html.split(tag).skip(1));
+    let links = tags
+        .filter_map(|rest| rest.split('"').next())
+        .filter(|link| !link.contains(':'));
     let is_dead = |link: &&str| {
         let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
-        let target = if path.is_empty() { page.to_owned() } else { resolve(page, path) };
-        text(&target).is_none_or(|text| !anchor.is_empty() && !text.contains(&format!(" id=\"{anchor}\"")))
+        let target = if path.is_empty() {
+            page.to_owned()
+        } else {
+            resolve(page, path)
+        };
+        text(&target)
+            .is_none_or(|text| !anchor.is_empty() && !text.contains(&format!(" id=\"{anchor}\"")))
     };
-    links.filter(is_dead).map(|link| format!("{page}: {link}")).collect()
+    links
+        .filter(is_dead)
+        .map(|link| format!("{page}: {link}"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -171,6 +212,9 @@ mod tests {
             _ => None,
         };
         let expected = ["#none", "../b.html#top", "b.html", "../../b.html", "a.svg"];
-        assert_eq!(dead_links("docs/a.html", read), expected.map(|link| format!("docs/a.html: {link}")));
+        assert_eq!(
+            dead_links("docs/a.html", read),
+            expected.map(|link| format!("docs/a.html: {link}"))
+        );
     }
 }

@@ -49,7 +49,11 @@ pub(crate) fn format(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     cmd!(sh, "cargo fmt --all --check").run()?;
     for (directory, _) in OUTSIDE {
-        cmd!(sh, "cargo fmt --check --manifest-path {directory}/Cargo.toml").run()?;
+        cmd!(
+            sh,
+            "cargo fmt --check --manifest-path {directory}/Cargo.toml"
+        )
+        .run()?;
     }
     cmd!(
         sh,
@@ -63,13 +67,23 @@ pub(crate) fn format(project: &Project) -> Result<()> {
 pub(crate) fn dependencies(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     require(&sh, &["cargo-deny"])?;
-    cmd!(sh, "cargo-deny --workspace --locked check --deny warnings licenses bans sources").run()?;
-    let unused = ["--allow=license-not-encountered", "--allow=license-exception-not-encountered"];
+    cmd!(
+        sh,
+        "cargo-deny --workspace --locked check --deny warnings licenses bans sources"
+    )
+    .run()?;
+    let unused = [
+        "--allow=license-not-encountered",
+        "--allow=license-exception-not-encountered",
+    ];
     for directory in [PORCUPINE, LOOM_MODELS] {
-        cmd!(sh, "cargo-deny --manifest-path {directory}/Cargo.toml --locked check --config deny.toml")
-            .args(unused)
-            .args(["--deny=warnings", "licenses", "sources"])
-            .run()?;
+        cmd!(
+            sh,
+            "cargo-deny --manifest-path {directory}/Cargo.toml --locked check --config deny.toml"
+        )
+        .args(unused)
+        .args(["--deny=warnings", "licenses", "sources"])
+        .run()?;
     }
     Ok(())
 }
@@ -95,7 +109,10 @@ pub(crate) fn clippy(project: &Project) -> Result<()> {
 pub(crate) fn clippy_outside(project: &Project) -> Result<()> {
     let sh = shell(project)?;
     for (directory, targets) in OUTSIDE {
-        let mut clippy = cmd!(sh, "cargo clippy -q --manifest-path {directory}/Cargo.toml {targets}");
+        let mut clippy = cmd!(
+            sh,
+            "cargo clippy -q --manifest-path {directory}/Cargo.toml {targets}"
+        );
         if directory.starts_with("tests/fixtures/") {
             // A fixture has no lock file of its own, and uses the versions of the workspace.
             sh.copy_file("Cargo.lock", directory)?;
@@ -121,23 +138,46 @@ fn each_alone<'a>(
 ) -> Result<()> {
     let sh = shell(project)?;
     let clippy = |package: &str| {
-        cmd!(sh, "cargo clippy -q --keep-going -p {package} {targets...} {DENY_WARNINGS...}").run()
+        cmd!(
+            sh,
+            "cargo clippy -q --keep-going -p {package} {targets...} {DENY_WARNINGS...}"
+        )
+        .run()
     };
-    let failed: Vec<_> = packages.into_iter().filter(|package| clippy(package).is_err()).collect();
-    ensure!(failed.is_empty(), "clippy fails for these packages: {failed:?}");
+    let failed: Vec<_> = packages
+        .into_iter()
+        .filter(|package| clippy(package).is_err())
+        .collect();
+    ensure!(
+        failed.is_empty(),
+        "clippy fails for these packages: {failed:?}"
+    );
     Ok(())
 }
 
 /// Runs clippy with each feature alone on all packages that forward the library's features, and on each package alone.
 pub(crate) fn features_of_all_targets(project: &Project) -> Result<()> {
-    let packages = ["quorate", "quorate-tests", "benches", "examples", "quorate-kv"];
+    let packages = [
+        "quorate",
+        "quorate-tests",
+        "benches",
+        "examples",
+        "quorate-kv",
+    ];
     let selection: Vec<_> = packages
         .iter()
         .flat_map(|name| ["-p", name])
         .chain(["--all-targets", "--features=quorate-tests/long"])
         .collect();
     with_each_feature(project, &selection)?;
-    each_alone(project, project.packages().iter().map(|package| package.name.as_str()), &["--all-targets"])
+    each_alone(
+        project,
+        project
+            .packages()
+            .iter()
+            .map(|package| package.name.as_str()),
+        &["--all-targets"],
+    )
 }
 
 fn with_each_feature(project: &Project, selection: &[&str]) -> Result<()> {

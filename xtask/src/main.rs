@@ -61,7 +61,9 @@ impl Selection {
     fn run(&self, tier: Tier) -> Result<ExitCode> {
         let steps = steps::select(tier, &self.steps)?;
         if self.list {
-            steps.iter().for_each(|step| println!("{:<24}{:<6}{}", step.name, step.tier.name(), step.about));
+            steps.iter().for_each(|step| {
+                println!("{:<24}{:<6}{}", step.name, step.tier.name(), step.about)
+            });
             return Ok(ExitCode::SUCCESS);
         }
         runner::run_all(&Project::open()?, &steps, self.steps.is_empty())

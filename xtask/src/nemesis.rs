@@ -48,27 +48,56 @@ pub(crate) fn short(project: &Project) -> Result<()> {
 
 /// Runs each system on each of its engines, with all kinds of faults.
 pub(crate) fn long(project: &Project) -> Result<()> {
-    let groups = ["kv", "etcd", "sqlite"].into_iter().flat_map(|it| ENGINES.map(|engine| (it, engine)));
-    let partitioned = ["bank --recover", "bank", "disk-partitions --recover", "disk-partitions"];
-    let partitioned = partitioned.into_iter().flat_map(|it| [(it, "raft"), (it, "multi-paxos")]);
+    let groups = ["kv", "etcd", "sqlite"]
+        .into_iter()
+        .flat_map(|it| ENGINES.map(|engine| (it, engine)));
+    let partitioned = [
+        "bank --recover",
+        "bank",
+        "disk-partitions --recover",
+        "disk-partitions",
+    ];
+    let partitioned = partitioned
+        .into_iter()
+        .flat_map(|it| [(it, "raft"), (it, "multi-paxos")]);
     let arguments = |(system, engine)| format!("--system {system} --engine {engine} --seconds 180");
-    let runs = partitioned.chain(groups).map(arguments).chain(SPECIAL_RUNS.map(String::from));
-    let runs: Vec<_> = (1..).zip(runs).map(|(seed, run)| format!("{run} --seed {seed}")).collect();
+    let runs = partitioned
+        .chain(groups)
+        .map(arguments)
+        .chain(SPECIAL_RUNS.map(String::from));
+    let runs: Vec<_> = (1..)
+        .zip(runs)
+        .map(|(seed, run)| format!("{run} --seed {seed}"))
+        .collect();
     run(project, &runs, LONG_RUNS_AT_ONCE)
 }
 
 fn run(project: &Project, runs: &[String], at_once: usize) -> Result<()> {
     let TestBuild { sh, programs, .. } = TestBuild::new(project)?;
-    cmd!(sh, "cargo build -q --locked --manifest-path {PORCUPINE}/Cargo.toml").run()?;
+    cmd!(
+        sh,
+        "cargo build -q --locked --manifest-path {PORCUPINE}/Cargo.toml"
+    )
+    .run()?;
     let failed = execute_all(runs, at_once, |run| {
         let mut nemesis = Command::new(programs.join("nemesis"));
-        let output = nemesis.args(run.split(' ')).env("QUORATE_PROGRAMS", &programs).output()?;
-        let [printed, errors] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        let output = nemesis
+            .args(run.split(' '))
+            .env("QUORATE_PROGRAMS", &programs)
+            .output()?;
+        let [printed, errors] =
+            [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
         println!("$ nemesis {run}\n{printed}{errors}");
-        ensure!(output.status.code() != Some(SKIPPED.into()), Skipped(errors.trim_end().to_owned()));
+        ensure!(
+            output.status.code() != Some(SKIPPED.into()),
+            Skipped(errors.trim_end().to_owned())
+        );
         Ok(output.status.success())
     })?;
-    ensure!(failed.is_empty(), "these runs of the nemesis failed: {failed:?}");
+    ensure!(
+        failed.is_empty(),
+        "these runs of the nemesis failed: {failed:?}"
+    );
     Ok(())
 }
 
@@ -88,7 +117,9 @@ fn execute_all(
     };
     scope(|threads| {
         let workers: Vec<_> = (0..at_once).map(|_| threads.spawn(work)).collect();
-        let results = workers.into_iter().map(|it| it.join().map_err(|_| anyhow!("a thread panicked"))?);
+        let results = workers
+            .into_iter()
+            .map(|it| it.join().map_err(|_| anyhow!("a thread panicked"))?);
         Ok(results.collect::<Result<Vec<_>>>()?.concat())
     })
 }

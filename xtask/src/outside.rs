@@ -33,8 +33,12 @@ pub(crate) fn readme_programs(project: &Project) -> Result<()> {
     );
 
     let readme = sh.read_file("README.md")?;
-    let block = code_blocks(&readme, "sh").next().context("README.md has no commands")?;
-    let (first, clients) = block.split_once('\n').context("README.md has no client command")?;
+    let block = code_blocks(&readme, "sh")
+        .next()
+        .context("README.md has no commands")?;
+    let (first, clients) = block
+        .split_once('\n')
+        .context("README.md has no client command")?;
     let words = first.split_whitespace().take_while(|word| *word != "#");
     let selection: &Vec<&str> = &words.skip(["cargo", "run"].len()).collect();
     cmd!(sh, "cargo build -q {selection...}").run()?;
@@ -59,7 +63,12 @@ pub(crate) fn from_git(project: &Project) -> Result<()> {
     let url = commit_working_tree(&sh, directory.path())?;
     let dependency = format!("{{ git = {url:?} }}");
     run_counter(project, directory.path(), &dependency, "")?;
-    operate_counter(project, &directory.path().join("counter"), &dependency, programs.as_std_path())
+    operate_counter(
+        project,
+        &directory.path().join("counter"),
+        &dependency,
+        programs.as_std_path(),
+    )
 }
 
 /// Runs the manual's first service with quorate from the archives that `cargo publish` would upload.
@@ -67,9 +76,18 @@ pub(crate) fn from_packages(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     let directory = sh.create_temp_dir()?;
     let crates = directory.path();
-    let published = || project.packages().iter().filter(|package| package.publish.is_none());
+    let published = || {
+        project
+            .packages()
+            .iter()
+            .filter(|package| package.publish.is_none())
+    };
     let selection = published().map(|package| format!("--package={}", package.name));
-    cmd!(sh, "cargo package -q {selection...} --no-verify --allow-dirty").run()?;
+    cmd!(
+        sh,
+        "cargo package -q {selection...} --no-verify --allow-dirty"
+    )
+    .run()?;
     let mut patches = "[patch.crates-io]\n".to_owned();
     for package in published() {
         let name = format!("{}-{}", package.name, package.version);
@@ -86,7 +104,11 @@ pub(crate) fn install(project: &Project) -> Result<()> {
     let directory = sh.create_temp_dir()?;
     let root = directory.path();
     let url = commit_working_tree(&sh, root)?;
-    cmd!(sh, "cargo install -q --locked --debug --git {url} --root {root} quorate-kv").run()?;
+    cmd!(
+        sh,
+        "cargo install -q --locked --debug --git {url} --root {root} quorate-kv"
+    )
+    .run()?;
     Ok(cmd!(sh, "{root}/bin/quorate-kv --version").run()?)
 }
 
@@ -96,10 +118,16 @@ pub(crate) fn install(project: &Project) -> Result<()> {
 fn commit_working_tree(sh: &Shell, directory: &Path) -> Result<String> {
     let repository = directory.join("quorate.git");
     cmd!(sh, "git init -q --bare {repository}").run()?;
-    let git =
-        || cmd!(sh, "git -c user.name=ci -c user.email=ci@localhost --git-dir {repository} --work-tree .");
+    let git = || {
+        cmd!(
+            sh,
+            "git -c user.name=ci -c user.email=ci@localhost --git-dir {repository} --work-tree ."
+        )
+    };
     git().args(["add", "--all"]).run()?;
-    git().args(["commit", "-q", "--no-gpg-sign", "-m", "The working tree"]).run()?;
+    git()
+        .args(["commit", "-q", "--no-gpg-sign", "-m", "The working tree"])
+        .run()?;
     Ok(format!("file://{}", repository.display()))
 }
 
@@ -113,7 +141,9 @@ fn code_blocks<'a>(page: &'a str, language: &'a str) -> impl Iterator<Item = &'a
 fn run_counter(project: &Project, directory: &Path, dependency: &str, patches: &str) -> Result<()> {
     let sh = project.shell()?;
     let page = sh.read_file("docs/getting-started.md")?;
-    let program = code_blocks(&page, "rust").next().context("docs/getting-started.md has no program")?;
+    let program = code_blocks(&page, "rust")
+        .next()
+        .context("docs/getting-started.md has no program")?;
     let manifest = format!(
         r#"[workspace]
 
@@ -137,12 +167,19 @@ tracing-subscriber = "0.3"
     cmd!(sh, "cargo build -q").run()?;
 
     let counter = project.target().join("debug/counter");
-    let start =
-        |id: &str| Server::start(cmd!(sh, "{counter} {id}"), &directory.join(format!("node-{id}.log")));
+    let start = |id: &str| {
+        Server::start(
+            cmd!(sh, "{counter} {id}"),
+            &directory.join(format!("node-{id}.log")),
+        )
+    };
     let (first, _second, _third) = (start("1")?, start("2")?, start("3")?);
     let add = |amount: &str, total: u64| {
         let printed = cmd!(sh, "{counter} add {amount}").read()?;
-        ensure!(printed == format!("the counter is {total}"), "`counter add {amount}` printed {printed:?}");
+        ensure!(
+            printed == format!("the counter is {total}"),
+            "`counter add {amount}` printed {printed:?}"
+        );
         Ok(())
     };
     add("40", 40)?;
@@ -152,26 +189,41 @@ tracing-subscriber = "0.3"
 
 /// Builds the program of `docs/operating.md` in the crate of the first tutorial, and runs the page's commands from the first start on.
 /// `programs` is the directory of `quorate` and `counter`.
-fn operate_counter(project: &Project, counter: &Path, dependency: &str, programs: &Path) -> Result<()> {
+fn operate_counter(
+    project: &Project,
+    counter: &Path,
+    dependency: &str,
+    programs: &Path,
+) -> Result<()> {
     let sh = project.shell()?;
     require(&sh, &["bash", "openssl", "timeout"])?;
     let page = sh.read_file("docs/operating.md")?;
-    let (setup, steps) =
-        page.split_once("\n## First start").context("docs/operating.md has no first start")?;
-    let program = code_blocks(setup, "rust").next().context("docs/operating.md has no program")?;
+    let (setup, steps) = page
+        .split_once("\n## First start")
+        .context("docs/operating.md has no first start")?;
+    let program = code_blocks(setup, "rust")
+        .next()
+        .context("docs/operating.md has no program")?;
     sh.change_dir(counter);
     let dependencies = format!("[dependencies]\nquorate-status-page = {dependency}");
-    sh.write_file("Cargo.toml", sh.read_file("Cargo.toml")?.replace("[dependencies]", &dependencies))?;
+    sh.write_file(
+        "Cargo.toml",
+        sh.read_file("Cargo.toml")?
+            .replace("[dependencies]", &dependencies),
+    )?;
     sh.write_file("src/main.rs", program)?;
     cmd!(sh, "cargo build -q").run()?;
 
     let commands = code_blocks(steps, "sh").collect::<Vec<_>>().join("\n");
-    let script = format!("PATH=$1:$PATH\ntrap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n{commands}\n");
+    let script =
+        format!("PATH=$1:$PATH\ntrap 'kill -9 $(jobs -p) 2>/dev/null || true' EXIT\n{commands}\n");
     sh.write_file("tutorial.sh", script)?;
     let output = cmd!(sh, "timeout 300 bash -e tutorial.sh {programs}").read()?;
     // A comment after each call of the client states the expected output.
     let totals = |text: &str| -> Vec<String> {
-        text.lines().filter_map(|line| Some(line.split_once("the counter is ")?.1.to_owned())).collect()
+        text.lines()
+            .filter_map(|line| Some(line.split_once("the counter is ")?.1.to_owned()))
+            .collect()
     };
     let (printed, expected) = (totals(&output), totals(&commands));
     ensure!(

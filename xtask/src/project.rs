@@ -69,7 +69,9 @@ impl Project {
 
     /// The package `quorate`.
     pub(crate) fn library(&self) -> Result<&Package> {
-        self.0.root_package().context("the workspace has no root package")
+        self.0
+            .root_package()
+            .context("the workspace has no root package")
     }
 
     /// Returns a shell in the root directory, with the user's environment.
@@ -89,7 +91,10 @@ impl Project {
         sh.set_var("CARGO_TARGET_DIR", self.target());
         let path = sh.var_os("PATH").unwrap_or_default();
         let installed = self.root().join("target/tools/bin").into_std_path_buf();
-        sh.set_var("PATH", env::join_paths(env::split_paths(&path).chain([installed]))?);
+        sh.set_var(
+            "PATH",
+            env::join_paths(env::split_paths(&path).chain([installed]))?,
+        );
         Ok(sh)
     }
 }
@@ -110,7 +115,10 @@ pub(crate) fn is_installed(sh: &Shell, program: &str) -> bool {
 /// Fails with [`Skipped`] unless all `programs` are installed.
 pub(crate) fn require(sh: &Shell, programs: &[&str]) -> Result<()> {
     for program in programs {
-        ensure!(is_installed(sh, program), Skipped(format!("{program} is not installed; see .ci/run")));
+        ensure!(
+            is_installed(sh, program),
+            Skipped(format!("{program} is not installed; see .ci/run"))
+        );
     }
     Ok(())
 }
@@ -119,8 +127,13 @@ pub(crate) fn require(sh: &Shell, programs: &[&str]) -> Result<()> {
 pub(crate) fn run_skippable(script: Cmd<'_>) -> Result<()> {
     let line = script.to_string();
     println!("$ {line}");
-    let status = Command::from(script).status().with_context(|| format!("cannot start `{line}`"))?;
-    ensure!(status.code() != Some(SKIPPED.into()), Skipped(format!("`{line}` lacks a program")));
+    let status = Command::from(script)
+        .status()
+        .with_context(|| format!("cannot start `{line}`"))?;
+    ensure!(
+        status.code() != Some(SKIPPED.into()),
+        Skipped(format!("`{line}` lacks a program"))
+    );
     ensure!(status.success(), "`{line}` ended with {status}");
     Ok(())
 }

@@ -42,17 +42,28 @@ pub(crate) fn run_all(project: &Project, steps: &[&Step], may_skip: bool) -> Res
             let log = has_log.then(|| logs.join(format!("{}.log", step.name)));
             run_process(&xtask, step, log.as_deref())
         };
-        steps.iter().filter(|step| step.lane == lane).map(run).collect()
+        steps
+            .iter()
+            .filter(|step| step.lane == lane)
+            .map(run)
+            .collect()
     };
     let reports = thread::scope(|scope| {
         let background = scope.spawn(|| run_lane(Lane::Background));
         let foreground = run_lane(Lane::Foreground)?;
-        let background = background.join().map_err(|_| anyhow!("the background lane panicked"))??;
+        let background = background
+            .join()
+            .map_err(|_| anyhow!("the background lane panicked"))??;
         anyhow::Ok(background.into_iter().chain(foreground).collect::<Vec<_>>())
     })?;
 
     println!("\n== summary");
-    for Report { name, outcome, seconds } in &reports {
+    for Report {
+        name,
+        outcome,
+        seconds,
+    } in &reports
+    {
         let outcome = match outcome {
             Outcome::Passed => "ok",
             Outcome::Skipped => "skipped",
@@ -60,10 +71,22 @@ pub(crate) fn run_all(project: &Project, steps: &[&Step], may_skip: bool) -> Res
         };
         println!("{name:<24}{outcome:<8}{seconds:>6} s");
     }
-    let [passed, skipped, failed] = [Outcome::Passed, Outcome::Skipped, Outcome::Failed]
-        .map(|outcome| reports.iter().filter(|report| report.outcome == outcome).count());
-    println!("== {passed} passed, {skipped} skipped, {failed} failed, {} s", start.elapsed().as_secs());
-    Ok(if failed == 0 && (skipped == 0 || may_skip) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    let [passed, skipped, failed] =
+        [Outcome::Passed, Outcome::Skipped, Outcome::Failed].map(|outcome| {
+            reports
+                .iter()
+                .filter(|report| report.outcome == outcome)
+                .count()
+        });
+    println!(
+        "== {passed} passed, {skipped} skipped, {failed} failed, {} s",
+        start.elapsed().as_secs()
+    );
+    Ok(if failed == 0 && (skipped == 0 || may_skip) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    })
 }
 
 /// Runs a step in a child process. With a `log`, the step has the lowest priority, and its output is printed at its end.
@@ -90,7 +113,11 @@ fn run_process(xtask: &Path, step: &Step, log: Option<&Utf8Path>) -> Result<Repo
     if let Some(log) = log {
         print!("{}", String::from_utf8_lossy(&fs::read(log)?));
     }
-    Ok(Report { name: step.name, outcome, seconds: start.elapsed().as_secs() })
+    Ok(Report {
+        name: step.name,
+        outcome,
+        seconds: start.elapsed().as_secs(),
+    })
 }
 
 /// Runs a step in this process, and returns the exit status that [`run_all`] expects.
@@ -98,7 +125,9 @@ pub(crate) fn run_here(project: &Project, step: &Step) -> ExitCode {
     println!("== {}: {}", step.name, step.about);
     let start = Instant::now();
     let result = (step.run)(project);
-    let cpu = cpu_seconds().map(|seconds| format!(", {seconds} CPU s")).unwrap_or_default();
+    let cpu = cpu_seconds()
+        .map(|seconds| format!(", {seconds} CPU s"))
+        .unwrap_or_default();
     let took = format!("{} s{cpu}", start.elapsed().as_secs());
     match result {
         Ok(()) => {
@@ -122,5 +151,10 @@ fn cpu_seconds() -> Option<u64> {
     let stat = fs::read_to_string("/proc/self/stat").ok()?;
     // `cutime` and `cstime` are fields 16 and 17. Field 2 ends with the parenthesis.
     let times = stat.rsplit_once(')')?.1.split_whitespace().skip(13).take(2);
-    Some(times.map(|ticks| ticks.parse::<u64>().ok()).sum::<Option<u64>>()? / TICKS_PER_SECOND)
+    Some(
+        times
+            .map(|ticks| ticks.parse::<u64>().ok())
+            .sum::<Option<u64>>()?
+            / TICKS_PER_SECOND,
+    )
 }

@@ -14,8 +14,13 @@ impl Server {
     /// Starts `command` with its output in the file `log`.
     pub(crate) fn start(command: Cmd<'_>, log: &Path) -> Result<Self> {
         let (line, log) = (command.to_string(), File::create(log)?);
-        let child = Command::from(command).stdout(log.try_clone()?).stderr(log).spawn();
-        Ok(Self(child.with_context(|| format!("cannot start `{line}`"))?))
+        let child = Command::from(command)
+            .stdout(log.try_clone()?)
+            .stderr(log)
+            .spawn();
+        Ok(Self(
+            child.with_context(|| format!("cannot start `{line}`"))?,
+        ))
     }
 }
 

@@ -21,14 +21,22 @@ const PROOF_BUILD: [&str; 5] = [
 /// Simulates the same seeds in every run, with the build of the tests.
 pub(crate) fn sample(project: &Project) -> Result<()> {
     let build = TestBuild::new(project)?;
-    simulate(&build.sh, build.programs.join("examples/simulate").as_str(), "16")
+    simulate(
+        &build.sh,
+        build.programs.join("examples/simulate").as_str(),
+        "16",
+    )
 }
 
 /// Simulates more seeds of single clusters and of hosts.
 pub(crate) fn long(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     cmd!(sh, "cargo build -q {PROOF_BUILD...} --example simulate").run()?;
-    simulate(&sh, project.target().join("proof/examples/simulate").as_str(), "400")?;
+    simulate(
+        &sh,
+        project.target().join("proof/examples/simulate").as_str(),
+        "400",
+    )?;
     set_default(&sh, "QUORATE_SEEDS", "0..40");
     run_optimised(&sh, &["groups"], Which::Named("all_properties"))
 }
@@ -36,10 +44,21 @@ pub(crate) fn long(project: &Project) -> Result<()> {
 fn simulate(sh: &Shell, simulator: &str, seeds: &str) -> Result<()> {
     let directory = sh.create_temp_dir()?;
     let page = directory.path().join("run.html");
-    cmd!(sh, "{simulator} --engine raft --seeds 1 --steps 2000 --html {page}").run()?;
-    ensure!(sh.read_file(&page)?.contains(r#""kind":"send""#), "the page of the run shows no message");
+    cmd!(
+        sh,
+        "{simulator} --engine raft --seeds 1 --steps 2000 --html {page}"
+    )
+    .run()?;
+    ensure!(
+        sh.read_file(&page)?.contains(r#""kind":"send""#),
+        "the page of the run shows no message"
+    );
     for engine in ENGINES {
-        cmd!(sh, "{simulator} --engine {engine} --seeds {seeds} --steps 10000").run()?;
+        cmd!(
+            sh,
+            "{simulator} --engine {engine} --seeds {seeds} --steps 10000"
+        )
+        .run()?;
     }
     Ok(())
 }
@@ -59,22 +78,39 @@ pub(crate) fn all_seeded_bugs(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     // The test prints its progress, which nextest would hide.
     let test = "each_bug_is_detected_by_some_layer";
-    let output =
-        cmd!(sh, "cargo test -q {PROOF_BUILD...} --test mutations {test} -- --ignored --nocapture").read()?;
+    let output = cmd!(
+        sh,
+        "cargo test -q {PROOF_BUILD...} --test mutations {test} -- --ignored --nocapture"
+    )
+    .read()?;
     ensure!(output.contains(" 1 passed"), "no test is named {test}");
     Ok(())
 }
 
 fn run_optimised(sh: &Shell, suites: &[&str], which: Which) -> Result<()> {
     allow_long_tests(sh);
-    run_tests(sh, &[PROOF_BUILD.map(String::from).to_vec(), targets(suites.iter().copied())].concat(), which)
+    run_tests(
+        sh,
+        &[
+            PROOF_BUILD.map(String::from).to_vec(),
+            targets(suites.iter().copied()),
+        ]
+        .concat(),
+        which,
+    )
 }
 
 /// Runs the simulations of discovery for 10 simulated hours.
 pub(crate) fn discovery(project: &Project) -> Result<()> {
-    let TestBuild { sh, mut arguments, .. } = TestBuild::new(project)?;
+    let TestBuild {
+        sh, mut arguments, ..
+    } = TestBuild::new(project)?;
     set_default(&sh, "QUORATE_SIMULATED_SECONDS", "36000");
     allow_long_tests(&sh);
     arguments.push("--lib".to_owned());
-    run_tests(&sh, &arguments, Which::Named("live_machine_is_never_suspected"))
+    run_tests(
+        &sh,
+        &arguments,
+        Which::Named("live_machine_is_never_suspected"),
+    )
 }

@@ -10,10 +10,18 @@ use crate::tlc::{Bounds, Configuration, Tlc, entries, files};
 /// Checks the configurations with exactly these bounds, and their seeded bugs.
 pub(crate) fn check(project: &Project, bounds: Bounds) -> Result<()> {
     let (tlc, mut failures) = (Tlc::find(project, bounds)?, Vec::new());
-    for directory in entries(&project.root().join("spec"))?.into_iter().filter(|path| path.is_dir()) {
+    for directory in entries(&project.root().join("spec"))?
+        .into_iter()
+        .filter(|path| path.is_dir())
+    {
         for (name, configuration) in configurations(&directory)? {
             if configuration.bounds == bounds {
-                failures.extend(check_configuration(&tlc, &directory, &name, &configuration)?);
+                failures.extend(check_configuration(
+                    &tlc,
+                    &directory,
+                    &name,
+                    &configuration,
+                )?);
             }
         }
     }
@@ -30,15 +38,29 @@ fn read_configuration(path: &Utf8Path) -> Result<Configuration> {
 fn configurations(directory: &Utf8Path) -> Result<Vec<(String, Configuration)>> {
     let mut all = Vec::new();
     for path in files(directory, "cfg")? {
-        all.push((path.file_stem().unwrap_or_default().to_owned(), read_configuration(&path)?));
+        all.push((
+            path.file_stem().unwrap_or_default().to_owned(),
+            read_configuration(&path)?,
+        ));
     }
     ensure!(
         all.iter().any(|(_, it)| it.bounds == Bounds::Small),
         "{directory} has no configuration with small bounds"
     );
-    let violated: Vec<_> = all.iter().flat_map(|(_, it)| &it.bugs).map(|(_, property)| property).collect();
-    for property in all.iter().flat_map(|(_, it)| &it.properties).filter(|property| *property != "TypeOK") {
-        ensure!(violated.contains(&property), "{directory}: no seeded bug violates {property}; add a bug");
+    let violated: Vec<_> = all
+        .iter()
+        .flat_map(|(_, it)| &it.bugs)
+        .map(|(_, property)| property)
+        .collect();
+    for property in all
+        .iter()
+        .flat_map(|(_, it)| &it.properties)
+        .filter(|property| *property != "TypeOK")
+    {
+        ensure!(
+            violated.contains(&property),
+            "{directory}: no seeded bug violates {property}; add a bug"
+        );
     }
     Ok(all)
 }
@@ -51,23 +73,39 @@ fn check_configuration(
     configuration: &Configuration,
 ) -> Result<Vec<String>> {
     let specification = source.file_name().unwrap_or_default();
-    let (initial, rest) = specification.split_at_checked(1).context("a specification has no name")?;
+    let (initial, rest) = specification
+        .split_at_checked(1)
+        .context("a specification has no name")?;
     let (module, mut failures) = (initial.to_uppercase() + rest, Vec::new());
 
     let directory = tlc.prepare(&format!("{specification}/{name}"), &[source])?;
     let output = tlc.run(&directory, &module, &configuration.without_bug())?;
     if output.has_passed() {
-        let missed = configuration.reaches.iter().filter(|predicate| !output.has_reached(predicate));
-        failures
-            .extend(missed.map(|predicate| format!("{source}/{name}.cfg: no state satisfies {predicate}")));
+        let missed = configuration
+            .reaches
+            .iter()
+            .filter(|predicate| !output.has_reached(predicate));
+        failures.extend(
+            missed.map(|predicate| format!("{source}/{name}.cfg: no state satisfies {predicate}")),
+        );
     } else {
         print!("{}", output.0);
-        failures.push(format!("{source}/{name}.cfg has an error; see {directory}/output.txt"));
+        failures.push(format!(
+            "{source}/{name}.cfg has an error; see {directory}/output.txt"
+        ));
     }
     for (bug, property) in &configuration.bugs {
-        let directory = tlc.prepare(&format!("{specification}/{name}.{bug}.{property}"), &[source])?;
-        if !tlc.run(&directory, &module, &configuration.with_bug(bug, property))?.violates(property) {
-            failures.push(format!("the bug {bug} does not violate {property}; see {directory}/output.txt"));
+        let directory = tlc.prepare(
+            &format!("{specification}/{name}.{bug}.{property}"),
+            &[source],
+        )?;
+        if !tlc
+            .run(&directory, &module, &configuration.with_bug(bug, property))?
+            .violates(property)
+        {
+            failures.push(format!(
+                "the bug {bug} does not violate {property}; see {directory}/output.txt"
+            ));
         }
     }
     Ok(failures)
@@ -77,11 +115,17 @@ fn check_configuration(
 pub(crate) fn traces(project: &Project, bounds: Bounds) -> Result<()> {
     let tlc = Tlc::find(project, Bounds::Small)?;
     let directory = tlc.prepare("recordings", &[])?;
-    let TestBuild { sh, mut arguments, .. } = TestBuild::new(project)?;
+    let TestBuild {
+        sh, mut arguments, ..
+    } = TestBuild::new(project)?;
     arguments.push("--lib".to_owned());
     allow_long_tests(&sh);
     sh.set_var("QUORATE_TRACES", &directory);
-    let test = if bounds == Bounds::Small { "few_traces_for_tlc" } else { "many_traces_for_tlc" };
+    let test = if bounds == Bounds::Small {
+        "few_traces_for_tlc"
+    } else {
+        "many_traces_for_tlc"
+    };
     run_tests(&sh, &arguments, Which::Named(test))?;
     validate(&tlc, &project.root().join("spec/splits"), &directory)
 }
@@ -92,17 +136,28 @@ fn validate(tlc: &Tlc, specification: &Utf8Path, recordings: &Utf8Path) -> Resul
     let configuration = read_configuration(&source.join("Trace.cfg"))?;
     let (mut missed, mut failures, mut rejected) = (configuration.reaches.clone(), Vec::new(), 0);
     for path in files(recordings, "tla")? {
-        let (name, recording) = (path.file_stem().unwrap_or_default(), tlc.sh.read_file(&path)?);
+        let (name, recording) = (
+            path.file_stem().unwrap_or_default(),
+            tlc.sh.read_file(&path)?,
+        );
         let directory = tlc.prepare(&format!("traces/{name}"), &[specification, &source])?;
-        tlc.sh.write_file(directory.join("Recording.tla"), &recording)?;
+        tlc.sh
+            .write_file(directory.join("Recording.tla"), &recording)?;
         let output = tlc.run(&directory, "Trace", &configuration.without_bug())?;
         let depth = output.depth().filter(|_| output.has_passed());
-        match (depth.map(|depth| first_unmatched(&recording, depth)), name.starts_with("bug-")) {
+        match (
+            depth.map(|depth| first_unmatched(&recording, depth)),
+            name.starts_with("bug-"),
+        ) {
             (None, _) => failures.push(format!("{name} has an error; see {directory}/output.txt")),
             (Some(None), false) => missed.retain(|predicate| !output.has_reached(predicate)),
-            (Some(None), true) => failures.push(format!("{path} has a seeded bug, and was accepted")),
+            (Some(None), true) => {
+                failures.push(format!("{path} has a seeded bug, and was accepted"))
+            }
             (Some(Some((line, event))), false) => {
-                failures.push(format!("{path}:{line}: the specification does not allow {event}"));
+                failures.push(format!(
+                    "{path}:{line}: the specification does not allow {event}"
+                ));
             }
             (Some(Some((line, event))), true) => {
                 println!("    rejected as expected, in line {line}: {event:.80}");
@@ -110,7 +165,11 @@ fn validate(tlc: &Tlc, specification: &Utf8Path, recordings: &Utf8Path) -> Resul
             }
         }
     }
-    failures.extend(missed.iter().map(|predicate| format!("no accepted trace reaches {predicate}")));
+    failures.extend(
+        missed
+            .iter()
+            .map(|predicate| format!("no accepted trace reaches {predicate}")),
+    );
     ensure!(failures.is_empty(), "\n{}", failures.join("\n"));
     ensure!(rejected > 0, "{recordings} has no trace with a seeded bug");
     Ok(())
@@ -118,7 +177,10 @@ fn validate(tlc: &Tlc, specification: &Utf8Path, recordings: &Utf8Path) -> Resul
 
 /// Returns the line number and the text of the first event that TLC has not matched. The `depth` counts the initial state, and 1 state for each event.
 fn first_unmatched(recording: &str, depth: usize) -> Option<(usize, &str)> {
-    (1..).zip(recording.lines()).filter(|(_, line)| line.starts_with("[op")).nth(depth.saturating_sub(1))
+    (1..)
+        .zip(recording.lines())
+        .filter(|(_, line)| line.starts_with("[op"))
+        .nth(depth.saturating_sub(1))
 }
 
 #[cfg(test)]
@@ -134,7 +196,9 @@ mod tests {
 
     #[test]
     fn every_property_of_every_specification_has_a_seeded_bug() {
-        for directory in entries(&Utf8Path::new(env!("CARGO_MANIFEST_DIR")).join("../spec")).unwrap() {
+        for directory in
+            entries(&Utf8Path::new(env!("CARGO_MANIFEST_DIR")).join("../spec")).unwrap()
+        {
             configurations(&directory).unwrap();
         }
     }

@@ -7,7 +7,8 @@ use self::Tier::{Ci, Full};
 use crate::project::Project;
 use crate::tlc::Bounds;
 use crate::{
-    bench, book, foreign, lint, nemesis, outside, platforms, simulation, specifications, suites, threads,
+    bench, book, foreign, lint, nemesis, outside, platforms, simulation, specifications, suites,
+    threads,
 };
 
 /// When a step must pass.
@@ -107,13 +108,21 @@ const fn step(
     run: fn(&Project) -> Result<()>,
     about: &'static str,
 ) -> Step {
-    Step { name, tier, lane, run, about }
+    Step {
+        name,
+        tier,
+        lane,
+        run,
+        about,
+    }
 }
 
 /// Returns the step with this name.
 pub(crate) fn named(name: &str) -> Result<&'static Step> {
     let step = STEPS.iter().find(|step| step.name == name);
-    step.with_context(|| format!("no step is named {name:?}; `cargo xtask full --list` shows all steps"))
+    step.with_context(|| {
+        format!("no step is named {name:?}; `cargo xtask full --list` shows all steps")
+    })
 }
 
 /// Returns the named steps, or all steps of the tier if `names` is empty.
@@ -123,7 +132,10 @@ pub(crate) fn select(tier: Tier, names: &[String]) -> Result<Vec<&'static Step>>
     }
     let in_tier = |name: &String| {
         let step = named(name)?;
-        ensure!(step.tier <= tier, "{name} is a step of the full tier; run `cargo xtask full {name}`");
+        ensure!(
+            step.tier <= tier,
+            "{name} is a step of the full tier; run `cargo xtask full {name}`"
+        );
         Ok(step)
     };
     names.iter().map(in_tier).collect()
@@ -134,7 +146,9 @@ mod tests {
     use super::*;
 
     fn error_of(tier: Tier, name: &str) -> Option<String> {
-        select(tier, &[name.to_owned()]).err().map(|error| error.to_string())
+        select(tier, &[name.to_owned()])
+            .err()
+            .map(|error| error.to_string())
     }
 
     #[test]
@@ -144,15 +158,22 @@ mod tests {
 
     #[test]
     fn select_full_step_in_ci_tier_names_the_command() {
-        assert!(error_of(Ci, "proofs").is_some_and(|error| error.contains("cargo xtask full proofs")));
+        assert!(
+            error_of(Ci, "proofs").is_some_and(|error| error.contains("cargo xtask full proofs"))
+        );
         assert_eq!(error_of(Full, "clippy"), None);
     }
 
     #[test]
     fn contributing_lists_every_step_in_order() {
         let page = include_str!("../../CONTRIBUTING.md");
-        let section = page.split("\n## ").find(|section| section.starts_with("Checks\n")).unwrap();
-        let listed = section.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next());
+        let section = page
+            .split("\n## ")
+            .find(|section| section.starts_with("Checks\n"))
+            .unwrap();
+        let listed = section
+            .lines()
+            .filter_map(|line| line.strip_prefix("| `")?.split('`').next());
         let names: Vec<_> = STEPS.iter().map(|step| step.name).collect();
         assert_eq!(listed.collect::<Vec<_>>(), names);
     }

@@ -13,8 +13,18 @@ use crate::simulation::PROOF_SUITES;
 const ENGINE_SUITES: [&str; 2] = ["operation", "served"];
 
 /// The features that are enabled in the build of the README's test command.
-const README_FEATURES: [&str; 10] =
-    ["__engine", "raft", "tcp", "file", "client", "json", "protobuf", "metrics", "test-disks", "tool"];
+const README_FEATURES: [&str; 10] = [
+    "__engine",
+    "raft",
+    "tcp",
+    "file",
+    "client",
+    "json",
+    "protobuf",
+    "metrics",
+    "test-disks",
+    "tool",
+];
 
 /// One build of the whole workspace with all features, except the seeded bugs.
 ///
@@ -34,10 +44,18 @@ impl TestBuild {
         let arguments = select(project, |_| true);
         let (sh, programs) = (project.shell()?, project.target().join("debug"));
         let selected = &arguments;
-        cmd!(sh, "cargo build -q --profile test {selected...} --bins --examples").run()?;
+        cmd!(
+            sh,
+            "cargo build -q --profile test {selected...} --bins --examples"
+        )
+        .run()?;
         sh.set_var("QUORATE_PROGRAMS", &programs);
         set_default(&sh, "QUORATE_ENGINE", "raft");
-        Ok(Self { sh, arguments, programs })
+        Ok(Self {
+            sh,
+            arguments,
+            programs,
+        })
     }
 
     /// Runs the tests of `targets`.
@@ -55,7 +73,11 @@ fn select(project: &Project, is_selected: impl Fn(&Package) -> bool) -> Vec<Stri
             arguments.push(format!("--exclude={}", package.name));
             continue;
         }
-        for feature in package.features.keys().filter(|name| !name.ends_with("mutations")) {
+        for feature in package
+            .features
+            .keys()
+            .filter(|name| !name.ends_with("mutations"))
+        {
             arguments.push(format!("--features={}/{feature}", package.name));
         }
     }
@@ -77,12 +99,19 @@ fn select_tests(project: &Project, by_readme: bool) -> Vec<String> {
     // `--lib` selects the libraries of all selected packages. Packages without tests stay selected,
     // so that the features remain those of the test build.
     let has_unwanted_library = |package: &Package| {
-        package.targets.iter().any(|target| target.is_lib() && target.test && !is_wanted(package, target))
+        package
+            .targets
+            .iter()
+            .any(|target| target.is_lib() && target.test && !is_wanted(package, target))
     };
     let mut arguments = select(project, |package| !has_unwanted_library(package));
     arguments.push("--lib".to_owned());
     for package in project.packages() {
-        for target in package.targets.iter().filter(|target| is_wanted(package, target)) {
+        for target in package
+            .targets
+            .iter()
+            .filter(|target| is_wanted(package, target))
+        {
             if target.is_test() && target.name != "mutations" {
                 arguments.push(format!("--test={}", target.name));
             } else if target.is_example() {
@@ -119,13 +148,25 @@ pub(crate) fn run_tests(sh: &Shell, arguments: &[impl AsRef<str>], which: Which)
     };
     if is_installed(sh, "cargo-nextest") {
         // nextest has profiles of its own.
-        let arguments = arguments.iter().map(|argument| argument.replace("--profile=", "--cargo-profile="));
-        return Ok(cmd!(sh, "cargo nextest run --cargo-quiet --no-tests=fail {arguments...} -- {filter...}")
-            .run()?);
+        let arguments = arguments
+            .iter()
+            .map(|argument| argument.replace("--profile=", "--cargo-profile="));
+        return Ok(cmd!(
+            sh,
+            "cargo nextest run --cargo-quiet --no-tests=fail {arguments...} -- {filter...}"
+        )
+        .run()?);
     }
     let listed = cmd!(sh, "cargo test -q {arguments...} -- --list {filter...}").read()?;
-    ensure!(listed.lines().any(|line| line.ends_with(": test")), "no test matches {arguments:?} {filter:?}");
-    Ok(cmd!(sh, "cargo test -q --no-fail-fast {arguments...} -- {filter...}").run()?)
+    ensure!(
+        listed.lines().any(|line| line.ends_with(": test")),
+        "no test matches {arguments:?} {filter:?}"
+    );
+    Ok(cmd!(
+        sh,
+        "cargo test -q --no-fail-fast {arguments...} -- {filter...}"
+    )
+    .run()?)
 }
 
 /// Selects the profile of `.config/nextest.toml` for tests that compute for minutes.
@@ -135,7 +176,10 @@ pub(crate) fn allow_long_tests(sh: &Shell) {
 
 /// Returns the arguments of Cargo that select these integration test suites. Cargo rejects an unknown name.
 pub(crate) fn targets<'a>(suites: impl IntoIterator<Item = &'a str>) -> Vec<String> {
-    suites.into_iter().map(|suite| format!("--test={suite}")).collect()
+    suites
+        .into_iter()
+        .map(|suite| format!("--test={suite}"))
+        .collect()
 }
 
 /// Runs the README's test command.
@@ -143,20 +187,30 @@ pub(crate) fn readme(project: &Project) -> Result<()> {
     let sh = project.shell()?;
     let readme = sh.read_file("README.md")?;
     let block = readme.split_once("<!-- the test command -->\n```sh\n");
-    let command =
-        block.and_then(|(_, rest)| rest.split_once("\n```")).context("README.md has no test command")?.0;
+    let command = block
+        .and_then(|(_, rest)| rest.split_once("\n```"))
+        .context("README.md has no test command")?
+        .0;
     Ok(cmd!(sh, "sh -ec {command}").run()?)
 }
 
 /// Runs the tests that the README's command does not run, except the ignored tests. The suites that
 /// select their engine at run time run on Raft.
 pub(crate) fn remaining(project: &Project) -> Result<()> {
-    run_tests(&TestBuild::new(project)?.sh, &select_tests(project, false), Which::Default)
+    run_tests(
+        &TestBuild::new(project)?.sh,
+        &select_tests(project, false),
+        Which::Default,
+    )
 }
 
 /// Runs the tests of the README's command with all features. A feature may change their results.
 pub(crate) fn default_members(project: &Project) -> Result<()> {
-    run_tests(&TestBuild::new(project)?.sh, &select_tests(project, true), Which::Default)
+    run_tests(
+        &TestBuild::new(project)?.sh,
+        &select_tests(project, true),
+        Which::Default,
+    )
 }
 
 /// Runs the suites that select their engine at run time.
@@ -174,10 +228,21 @@ pub(crate) fn doctests(project: &Project) -> Result<()> {
 
 /// Runs the ignored tests of all suites that no step of [`simulation`](crate::simulation) runs.
 pub(crate) fn ignored(project: &Project) -> Result<()> {
-    let all = project.packages().iter().flat_map(|package| &package.targets);
-    let mut selection = vec!["--lib".to_owned(), "--bins".to_owned(), "--examples".to_owned()];
-    let suites = all.filter(|target| target.is_test()).map(|target| target.name.as_str());
-    selection.extend(targets(suites.filter(|suite| !PROOF_SUITES.contains(suite) && *suite != "mutations")));
+    let all = project
+        .packages()
+        .iter()
+        .flat_map(|package| &package.targets);
+    let mut selection = vec![
+        "--lib".to_owned(),
+        "--bins".to_owned(),
+        "--examples".to_owned(),
+    ];
+    let suites = all
+        .filter(|target| target.is_test())
+        .map(|target| target.name.as_str());
+    selection.extend(targets(
+        suites.filter(|suite| !PROOF_SUITES.contains(suite) && *suite != "mutations"),
+    ));
     let build = TestBuild::new(project)?;
     allow_long_tests(&build.sh);
     set_default(&build.sh, "QUORATE_SECONDS", "5");
@@ -193,18 +258,43 @@ pub(crate) fn ignored(project: &Project) -> Result<()> {
 pub(crate) fn single_engine_build(project: &Project, engine: &str) -> Result<()> {
     let sh = project.shell()?;
     let features = format!("--features={engine},tcp,file,client,long");
-    let packages =
-        ["--package=quorate", "--package=quorate-tests", "--package=quorate-kv", "--package=examples"];
+    let packages = [
+        "--package=quorate",
+        "--package=quorate-tests",
+        "--package=quorate-kv",
+        "--package=examples",
+    ];
     let arguments = &[&packages[..], &["--no-default-features", &features]].concat();
     let format = "{p} {f}";
-    let enabled = cmd!(sh, "cargo tree -q {arguments...} --prefix=none --format {format}").read()?;
-    let library = enabled.lines().find(|line| line.starts_with("quorate v")).context("no library")?;
-    let engines: Vec<_> = library.split([' ', ',']).filter(|name| ENGINES.contains(name)).collect();
-    ensure!(engines == [engine], "a dependency enables another engine: {library}");
+    let enabled = cmd!(
+        sh,
+        "cargo tree -q {arguments...} --prefix=none --format {format}"
+    )
+    .read()?;
+    let library = enabled
+        .lines()
+        .find(|line| line.starts_with("quorate v"))
+        .context("no library")?;
+    let engines: Vec<_> = library
+        .split([' ', ','])
+        .filter(|name| ENGINES.contains(name))
+        .collect();
+    ensure!(
+        engines == [engine],
+        "a dependency enables another engine: {library}"
+    );
 
     // A test would build these programs within its timeout. The operators' program has all engines, so it needs a separate build.
-    cmd!(sh, "cargo build -q --profile test --package=quorate-cli --bin=quorate").run()?;
-    cmd!(sh, "cargo build -q --profile test {arguments...} --examples --tests").run()?;
+    cmd!(
+        sh,
+        "cargo build -q --profile test --package=quorate-cli --bin=quorate"
+    )
+    .run()?;
+    cmd!(
+        sh,
+        "cargo build -q --profile test {arguments...} --examples --tests"
+    )
+    .run()?;
     sh.set_var("QUORATE_PROGRAMS", project.target().join("debug"));
     run_tests(&sh, arguments, Which::Default)?;
     Ok(cmd!(sh, "cargo test -q --no-fail-fast {arguments...} --doc").run()?)

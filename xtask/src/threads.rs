@@ -13,5 +13,9 @@ pub(crate) fn check(project: &Project, arguments: &[&str]) -> Result<()> {
     let sh = project.shell()?;
     // A separate directory, so that the tests do not wait for its lock.
     sh.set_var("CARGO_TARGET_DIR", project.target().join("loom"));
-    Ok(cmd!(sh, "cargo run -q --locked --manifest-path {LOOM_MODELS}/Cargo.toml -- {arguments...}").run()?)
+    Ok(cmd!(
+        sh,
+        "cargo run -q --locked --manifest-path {LOOM_MODELS}/Cargo.toml -- {arguments...}"
+    )
+    .run()?)
 }

@@ -49,7 +49,9 @@ impl Configuration {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["INVARIANT" | "PROPERTY", name] => properties.push(name.to_owned()),
                 ["\\*", "bounds", "large"] => bounds = Bounds::Large,
-                ["\\*", "bug", bug, "violates", property] => bugs.push((bug.to_owned(), property.to_owned())),
+                ["\\*", "bug", bug, "violates", property] => {
+                    bugs.push((bug.to_owned(), property.to_owned()))
+                }
                 ["\\*", "reaches", predicate] => reaches.push(predicate.to_owned()),
                 ["\\*", "bounds" | "bug" | "reaches", ..]
                 | ["INVARIANT" | "INVARIANTS" | "PROPERTY" | "PROPERTIES", ..] => {
@@ -59,9 +61,18 @@ impl Configuration {
             }
         }
         for (bug, property) in &bugs {
-            ensure!(properties.contains(property), "the bug {bug} names {property}, which is not checked");
+            ensure!(
+                properties.contains(property),
+                "the bug {bug} names {property}, which is not checked"
+            );
         }
-        Ok(Self { text, bounds, properties, bugs, reaches })
+        Ok(Self {
+            text,
+            bounds,
+            properties,
+            bugs,
+            reaches,
+        })
     }
 
     /// Returns the input that checks all properties, and prints each predicate of `reaches` when it first holds.
@@ -75,7 +86,10 @@ impl Configuration {
             );
             let _ = write!(configuration, "\nINVARIANT Reaches{register}");
         }
-        Input { definitions, configuration }
+        Input {
+            definitions,
+            configuration,
+        }
     }
 
     /// Returns the input that checks only `property`, with the seeded bug.
@@ -84,9 +98,18 @@ impl Configuration {
             let words: Vec<_> = line.split_whitespace().collect();
             matches!(words[..], ["INVARIANT" | "PROPERTY", name] if name != property)
         };
-        let lines: Vec<_> = self.text.lines().filter(|line| !is_other_property(line)).collect();
-        let configuration = lines.join("\n").replace(NO_BUG, &format!("Bug = \"{bug}\""));
-        Input { definitions: String::new(), configuration }
+        let lines: Vec<_> = self
+            .text
+            .lines()
+            .filter(|line| !is_other_property(line))
+            .collect();
+        let configuration = lines
+            .join("\n")
+            .replace(NO_BUG, &format!("Bug = \"{bug}\""));
+        Input {
+            definitions: String::new(),
+            configuration,
+        }
     }
 }
 
@@ -96,7 +119,8 @@ pub(crate) struct Output(pub(crate) String);
 impl Output {
     /// Returns true if TLC has visited all states, and has found no error.
     pub(crate) fn has_passed(&self) -> bool {
-        self.0.contains("Model checking completed. No error has been found.")
+        self.0
+            .contains("Model checking completed. No error has been found.")
     }
 
     pub(crate) fn violates(&self, property: &str) -> bool {
@@ -109,7 +133,9 @@ impl Output {
 
     /// Returns the number of states on the longest path of the search.
     pub(crate) fn depth(&self) -> Option<usize> {
-        let (_, rest) = self.0.split_once("The depth of the complete state graph search is ")?;
+        let (_, rest) = self
+            .0
+            .split_once("The depth of the complete state graph search is ")?;
         rest.split('.').next()?.parse().ok()
     }
 
@@ -135,10 +161,22 @@ impl Tlc {
     pub(crate) fn find(project: &Project, bounds: Bounds) -> Result<Self> {
         let (sh, jar) = (project.shell()?, project.root().join(JAR));
         require(&sh, &["java"])?;
-        ensure!(jar.is_file(), Skipped("TLC is not installed; see .ci/run".to_owned()));
+        ensure!(
+            jar.is_file(),
+            Skipped("TLC is not installed; see .ci/run".to_owned())
+        );
         // In a short run, the optimising compiler takes more time than it saves.
-        let options: &[&str] = if bounds == Bounds::Small { &["-XX:TieredStopAtLevel=1"] } else { &[] };
-        Ok(Self { sh, jar, runs: project.target().join("xtask/tlc"), options })
+        let options: &[&str] = if bounds == Bounds::Small {
+            &["-XX:TieredStopAtLevel=1"]
+        } else {
+            &[]
+        };
+        Ok(Self {
+            sh,
+            jar,
+            runs: project.target().join("xtask/tlc"),
+            options,
+        })
     }
 
     /// Creates the empty directory of a run, and copies the modules of the directories `sources` into it.
@@ -156,7 +194,15 @@ impl Tlc {
 
     /// Checks `module` in a prepared directory, and saves the output there as `output.txt`.
     pub(crate) fn run(&self, directory: &Utf8Path, module: &str, input: &Input) -> Result<Output> {
-        let (Self { sh, jar, options, runs }, start) = (self, Instant::now());
+        let (
+            Self {
+                sh,
+                jar,
+                options,
+                runs,
+            },
+            start,
+        ) = (self, Instant::now());
         let _entered = sh.push_dir(directory);
         let definitions = &input.definitions;
         sh.write_file(
@@ -165,15 +211,35 @@ impl Tlc {
         )?;
         sh.write_file("Run.cfg", &input.configuration)?;
         // The registers of `TLCSet` belong to a worker. TLC unpacks its standard modules into the temporary directory.
-        let java =
-            cmd!(sh, "java -XX:+UseSerialGC -Xmx2g -Xss16m -Djava.io.tmpdir={directory}").args(*options);
-        let tlc = java.args(["-cp", jar.as_str(), "tlc2.TLC", "-workers", "1", "-deadlock", "Run"]);
+        let java = cmd!(
+            sh,
+            "java -XX:+UseSerialGC -Xmx2g -Xss16m -Djava.io.tmpdir={directory}"
+        )
+        .args(*options);
+        let tlc = java.args([
+            "-cp",
+            jar.as_str(),
+            "tlc2.TLC",
+            "-workers",
+            "1",
+            "-deadlock",
+            "Run",
+        ]);
         let printed = tlc.ignore_status().output()?;
-        let output = Output(String::from_utf8_lossy(&[printed.stdout, printed.stderr].concat()).into_owned());
+        let output = Output(
+            String::from_utf8_lossy(&[printed.stdout, printed.stderr].concat()).into_owned(),
+        );
         sh.write_file("output.txt", &output.0)?;
         sh.remove_path("states")?;
-        let (name, states) = (directory.strip_prefix(runs)?, output.states().unwrap_or_default());
-        println!("{:<64}{states:>9} states{:>5} s", name.as_str(), start.elapsed().as_secs());
+        let (name, states) = (
+            directory.strip_prefix(runs)?,
+            output.states().unwrap_or_default(),
+        );
+        println!(
+            "{:<64}{states:>9} states{:>5} s",
+            name.as_str(),
+            start.elapsed().as_secs()
+        );
         Ok(output)
     }
 }
@@ -187,8 +253,12 @@ pub(crate) fn files(directory: &Utf8Path, extension: &str) -> Result<Vec<Utf8Pat
 
 /// Returns the entries of `directory`, sorted by name.
 pub(crate) fn entries(directory: &Utf8Path) -> Result<Vec<Utf8PathBuf>> {
-    let entries = directory.read_dir_utf8().with_context(|| format!("cannot read {directory}"))?;
-    let mut paths = entries.map(|entry| Ok(entry?.into_path())).collect::<Result<Vec<_>>>()?;
+    let entries = directory
+        .read_dir_utf8()
+        .with_context(|| format!("cannot read {directory}"))?;
+    let mut paths = entries
+        .map(|entry| Ok(entry?.into_path()))
+        .collect::<Result<Vec<_>>>()?;
     paths.sort();
     Ok(paths)
 }
@@ -202,15 +272,29 @@ mod tests {
 
     #[test]
     fn configuration_with_bug_checks_only_its_property() {
-        let input = Configuration::parse(TEXT.to_owned()).unwrap().with_bug("b", "B");
-        assert!(input.configuration.starts_with("CONSTANT Bug = \"b\"\nPROPERTY B\n"));
+        let input = Configuration::parse(TEXT.to_owned())
+            .unwrap()
+            .with_bug("b", "B");
+        assert!(
+            input
+                .configuration
+                .starts_with("CONSTANT Bug = \"b\"\nPROPERTY B\n")
+        );
     }
 
     #[test]
     fn configuration_with_invalid_directive_is_rejected() {
-        for line in ["\\* bug a violates D", "\\* bug a", "\\* bounds long", "\\* reaches", "INVARIANTS D E"]
-        {
-            assert!(Configuration::parse(format!("{TEXT}{line}")).is_err(), "{line}");
+        for line in [
+            "\\* bug a violates D",
+            "\\* bug a",
+            "\\* bounds long",
+            "\\* reaches",
+            "INVARIANTS D E",
+        ] {
+            assert!(
+                Configuration::parse(format!("{TEXT}{line}")).is_err(),
+                "{line}"
+            );
         }
         assert!(Configuration::parse("INVARIANT A".to_owned()).is_err());
     }

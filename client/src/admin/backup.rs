@@ -22,8 +22,7 @@ use crate::protocol::wire::{self, CHUNK_BYTES_MAX};
 
 const RESTORE_UNKNOWN: &str =
     "the connection broke before the node confirmed the restore; check the node's log";
-const RESTORE_TIMED_OUT: &str =
-    "the node was sent the whole backup, and has not responded for 30 s; check its log, and restart it";
+const RESTORE_TIMED_OUT: &str = "the node was sent the whole backup, and has not responded for 30 s; check its log, and restart it";
 
 impl AdminClient {
     /// Writes a backup of the cluster's state to `to`, like [`Node::backup`](node::Node::backup), from the first member that responds. The
@@ -53,7 +52,9 @@ impl AdminClient {
         for (address, remote) in &self.members {
             match request_backup(address, remote, is_local).await {
                 // There is no failover from here on, because `to` gets a part of the backup.
-                Ok((connection, first)) => return connection.receive(first, &mut to, described).await,
+                Ok((connection, first)) => {
+                    return connection.receive(first, &mut to, described).await;
+                }
                 Err(error) => failures.record(failure_kind(&error), error)?,
             }
         }
@@ -84,12 +85,17 @@ impl AdminClient {
     /// without a frame from the node.
     pub async fn restore(&self, mut backup: impl AsyncRead + Unpin + Send) -> Result<(), Error> {
         let (address, remote) = self.only_node()?;
-        let StreamingCall { mut reader, mut writer, .. } =
-            StreamingCall::begin(address, remote, AdminCall::Restore).await?;
+        let StreamingCall {
+            mut reader,
+            mut writer,
+            ..
+        } = StreamingCall::begin(address, remote, AdminCall::Restore).await?;
         // The node may be busy with another backup for a long time, and sends heartbeats meanwhile.
         match next(&mut reader).await {
             Ok(Frame::Reply((_, started))) => started?,
-            Ok(Frame::Chunk(_)) => return Err(Error::unreachable(address, "its response is invalid")),
+            Ok(Frame::Chunk(_)) => {
+                return Err(Error::unreachable(address, "its response is invalid"));
+            }
             Err(problem) => return Err(Error::unreachable(address, &format!("it {problem}"))),
         };
         // Set before the last chunk is sent: from then on the node may complete the restore, even if the connection breaks.
@@ -121,8 +127,12 @@ impl AdminClient {
         };
         match response {
             Ok(Frame::Reply((_, response))) => response.map(drop),
-            Err(TIMED_OUT) if may_be_complete => Err(Error::OutcomeUnknown { reason: RESTORE_TIMED_OUT }),
-            _ if may_be_complete => Err(Error::OutcomeUnknown { reason: RESTORE_UNKNOWN }),
+            Err(TIMED_OUT) if may_be_complete => Err(Error::OutcomeUnknown {
+                reason: RESTORE_TIMED_OUT,
+            }),
+            _ if may_be_complete => Err(Error::OutcomeUnknown {
+                reason: RESTORE_UNKNOWN,
+            }),
             Err(TIMED_OUT) => refused(format!(
                 "{address} {TIMED_OUT}, and lacks a part of the backup: it hangs; restart it for a restore"
             )),
@@ -153,7 +163,8 @@ async fn request_backup<'a>(
     remote: &Remote,
     is_local: bool,
 ) -> Result<(StreamingCall<'a>, Bytes), Error> {
-    let mut connection = StreamingCall::begin(address, remote, AdminCall::Backup { is_local }).await?;
+    let mut connection =
+        StreamingCall::begin(address, remote, AdminCall::Backup { is_local }).await?;
     match connection.next().await {
         Ok(Frame::Chunk(first)) => Ok((connection, first)),
         Ok(Frame::Reply((_, Err(error)))) => Err(error),
@@ -178,7 +189,9 @@ impl StreamingCall<'_> {
             let (mut chunk, mut bytes) = (first, 0);
             loop {
                 if let Err(error) = to.write_all(&chunk).await {
-                    return refused(format!("the backup cannot be written after {bytes} bytes: {error}"));
+                    return refused(format!(
+                        "the backup cannot be written after {bytes} bytes: {error}"
+                    ));
                 }
                 // This write fails only if the verifier has stopped at a fault, which is reported below.
                 let _ = copy.write_all(&chunk).await;
@@ -197,11 +210,17 @@ impl StreamingCall<'_> {
             }
             match to.flush().await {
                 Ok(()) => Ok(()),
-                Err(error) => refused(format!("the backup cannot be written after {bytes} bytes: {error}")),
+                Err(error) => refused(format!(
+                    "the backup cannot be written after {bytes} bytes: {error}"
+                )),
             }
         };
         let (written, info) = join(writing, BackupInfo::read_with(copied, described)).await;
         written?;
-        info.or_else(|error| refused(format!("the backup has arrived damaged: {error}; back up again")))
+        info.or_else(|error| {
+            refused(format!(
+                "the backup has arrived damaged: {error}; back up again"
+            ))
+        })
     }
 }

@@ -24,9 +24,15 @@ impl AdminClient {
     /// # Errors
     /// The errors of [`noop_write`](Self::noop_write), which marks the position.
     pub async fn digests(&self) -> Result<Vec<(&str, Result<ReplicaDigest, Error>)>, Error> {
-        let marker = wire::nonce().map_err(|error| Error::Refused { reason: error.to_string() })?;
-        let calls =
-            join_all(self.members.iter().map(|(address, remote)| prepare(address, remote, marker))).await;
+        let marker = wire::nonce().map_err(|error| Error::Refused {
+            reason: error.to_string(),
+        })?;
+        let calls = join_all(
+            self.members
+                .iter()
+                .map(|(address, remote)| prepare(address, remote, marker)),
+        )
+        .await;
         if calls.iter().any(Result::is_ok) {
             // A repetition does no harm, because every member uses the first entry with the marker.
             let mark = || self.noop_write(Bytes::copy_from_slice(&marker));
@@ -36,7 +42,12 @@ impl AdminClient {
             }
         }
         let digests = join_all(calls.into_iter().map(async |call| receive(call?).await)).await;
-        Ok(self.members.iter().map(|(address, _)| address.as_str()).zip(digests).collect())
+        Ok(self
+            .members
+            .iter()
+            .map(|(address, _)| address.as_str())
+            .zip(digests)
+            .collect())
     }
 }
 
@@ -54,13 +65,17 @@ async fn prepare<'a>(
             address,
             "it closed the connection; a member before version 0.1.3 cannot be compared",
         )),
-        Ok(Err(_)) | Err(_) => Err(Error::Lagging { waited: READ_TIMEOUT }),
+        Ok(Err(_)) | Err(_) => Err(Error::Lagging {
+            waited: READ_TIMEOUT,
+        }),
     }
 }
 
 async fn receive(mut call: StreamingCall<'_>) -> Result<ReplicaDigest, Error> {
     match call.next().await {
-        Ok(Frame::Reply((_, Ok(Reply::Query(response))))) => ReplicaDigest::decode(response).map_err(invalid),
+        Ok(Frame::Reply((_, Ok(Reply::Query(response))))) => {
+            ReplicaDigest::decode(response).map_err(invalid)
+        }
         Ok(Frame::Reply((_, Err(error)))) => Err(error),
         Ok(_) => Err(Error::unreachable(call.address, "its response is invalid")),
         Err(problem) => Err(Error::unreachable(call.address, &format!("it {problem}"))),

@@ -72,11 +72,17 @@ impl AdminClient {
         let credentials = credentials.into().for_admin();
         let cluster = cluster.into();
         let member = |address: String| {
-            let remote =
-                Remote::with_timeout(CONNECT_TIMEOUT, cluster.clone(), address.clone(), credentials.clone());
+            let remote = Remote::with_timeout(
+                CONNECT_TIMEOUT,
+                cluster.clone(),
+                address.clone(),
+                credentials.clone(),
+            );
             (address, remote)
         };
-        Self { members: addresses.into_iter().map(Into::into).map(member).collect() }
+        Self {
+            members: addresses.into_iter().map(Into::into).map(member).collect(),
+        }
     }
 
     /// Returns a client for another group on the same hosts. The default is group 0.
@@ -95,7 +101,10 @@ impl AdminClient {
     /// Returns the address and the status of each member, in the order of the configured addresses.
     pub async fn statuses(&self) -> Vec<(&str, Result<Status, Error>)> {
         let statuses = self.members.iter().map(async |(address, remote)| {
-            (address.as_str(), call_local(address, remote, &AdminCall::Status, status::decode).await)
+            (
+                address.as_str(),
+                call_local(address, remote, &AdminCall::Status, status::decode).await,
+            )
         });
         join_all(statuses).await
     }
@@ -105,7 +114,13 @@ impl AdminClient {
         let ids = self.members.iter().map(async |(address, remote)| {
             (
                 address.as_str(),
-                call_local(address, remote, &AdminCall::Status, status::decode_cluster_id).await,
+                call_local(
+                    address,
+                    remote,
+                    &AdminCall::Status,
+                    status::decode_cluster_id,
+                )
+                .await,
             )
         });
         join_all(ids).await
@@ -117,7 +132,13 @@ impl AdminClient {
         let placements = self.members.iter().map(async |(address, remote)| {
             (
                 address.as_str(),
-                call_local(address, remote, &AdminCall::Status, status::decode_placement).await,
+                call_local(
+                    address,
+                    remote,
+                    &AdminCall::Status,
+                    status::decode_placement,
+                )
+                .await,
             )
         });
         join_all(placements).await
@@ -128,7 +149,10 @@ impl AdminClient {
     pub async fn groups(&self) -> Vec<(&str, Result<Vec<GroupStatus>, Error>)> {
         let lists = self.members.iter().map(async |(address, remote)| {
             let host = remote.to_listener();
-            (address.as_str(), call_local(address, &host, &AdminCall::Groups, groups::decode).await)
+            (
+                address.as_str(),
+                call_local(address, &host, &AdminCall::Groups, groups::decode).await,
+            )
         });
         join_all(lists).await
     }
@@ -161,7 +185,11 @@ impl AdminClient {
         node: impl Into<NodeId>,
         address: impl Into<String>,
     ) -> Result<(), Error> {
-        self.change(AdminCall::AddLearner { node: node.into(), address: address.into() }).await
+        self.change(AdminCall::AddLearner {
+            node: node.into(),
+            address: address.into(),
+        })
+        .await
     }
 
     /// Promotes a learner to voter. See [`Node::promote`](node::Node::promote).
@@ -177,7 +205,11 @@ impl AdminClient {
     /// # Errors
     /// The errors of [`add_learner`](Self::add_learner).
     pub async fn remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
-        self.change(AdminCall::Remove { node: node.into(), forced: false }).await
+        self.change(AdminCall::Remove {
+            node: node.into(),
+            forced: false,
+        })
+        .await
     }
 
     /// Forces the removal of a member. See [`Node::force_remove`](node::Node::force_remove).
@@ -185,7 +217,11 @@ impl AdminClient {
     /// # Errors
     /// The errors of [`add_learner`](Self::add_learner).
     pub async fn force_remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
-        self.change(AdminCall::Remove { node: node.into(), forced: true }).await
+        self.change(AdminCall::Remove {
+            node: node.into(),
+            forced: true,
+        })
+        .await
     }
 
     /// Changes the peer address of a member. See [`Node::set_address`](node::Node::set_address).
@@ -197,7 +233,11 @@ impl AdminClient {
         node: impl Into<NodeId>,
         address: impl Into<String>,
     ) -> Result<(), Error> {
-        self.change(AdminCall::SetAddress { node: node.into(), address: address.into() }).await
+        self.change(AdminCall::SetAddress {
+            node: node.into(),
+            address: address.into(),
+        })
+        .await
     }
 
     /// Transfers leadership. See [`Node::transfer_leadership`](node::Node::transfer_leadership).
@@ -214,7 +254,10 @@ impl AdminClient {
     /// The errors of [`Node::take_snapshot`](node::Node::take_snapshot); [`Error::Refused`] if this client may not administer.
     pub async fn take_snapshot(&self) -> Result<Index, Error> {
         let mut response = self.send_call(AdminCall::TakeSnapshot).await?;
-        response.try_get_u64_le().map(Index).map_err(|error| invalid(error.into()))
+        response
+            .try_get_u64_le()
+            .map(Index)
+            .map_err(|error| invalid(error.into()))
     }
 
     /// Sends a write that changes nothing, to measure or to probe the cluster. See [`Node::propose_noop`](node::Node::propose_noop).
@@ -242,15 +285,28 @@ impl AdminClient {
     /// Tries the members in order until a member responds. A change is retried on the next member only if it certainly had no effect.
     async fn send_call(&self, call: AdminCall) -> Result<Bytes, Error> {
         if call.address().len() > Membership::ADDRESS_BYTES_MAX {
-            let reason = format!("an address has at most {} bytes", Membership::ADDRESS_BYTES_MAX);
+            let reason = format!(
+                "an address has at most {} bytes",
+                Membership::ADDRESS_BYTES_MAX
+            );
             return Err(Error::Refused { reason });
         }
-        let safety = if call.is_read_only() { RetrySafety::ReadOnly } else { RetrySafety::AtMostOnce };
+        let safety = if call.is_read_only() {
+            RetrySafety::ReadOnly
+        } else {
+            RetrySafety::AtMostOnce
+        };
         let mut failures = Failures::new(safety);
         for (_, remote) in &self.members {
             let response = if call.is_read_only() {
-                let unknown = |_| Err(Error::OutcomeUnknown { reason: NO_RESPONSE });
-                timeout(READ_TIMEOUT, send_call(remote, &call)).await.unwrap_or_else(unknown)
+                let unknown = |_| {
+                    Err(Error::OutcomeUnknown {
+                        reason: NO_RESPONSE,
+                    })
+                };
+                timeout(READ_TIMEOUT, send_call(remote, &call))
+                    .await
+                    .unwrap_or_else(unknown)
             } else {
                 send_call(remote, &call).await
             };
@@ -274,7 +330,9 @@ fn failure_kind(error: &Error) -> FailureKind {
 
 /// Returns the error of a client without addresses.
 fn no_member() -> Error {
-    Error::Refused { reason: "the admin client knows no member; configure at least 1 address".to_owned() }
+    Error::Refused {
+        reason: "the admin client knows no member; configure at least 1 address".to_owned(),
+    }
 }
 
 async fn send_call(remote: &Remote, call: &AdminCall) -> Result<Bytes, Error> {
@@ -292,10 +350,20 @@ async fn call_local<T>(
     decode: fn(Bytes) -> Result<T, WireError>,
 ) -> Result<T, Error> {
     let hung = |_| Err(Error::unreachable(address, "it does not respond"));
-    decode(timeout(STATUS_TIMEOUT, send_call(remote, call)).await.unwrap_or_else(hung)?).map_err(invalid)
+    decode(
+        timeout(STATUS_TIMEOUT, send_call(remote, call))
+            .await
+            .unwrap_or_else(hung)?,
+    )
+    .map_err(invalid)
 }
 
 fn invalid(error: WireError) -> Error {
-    tracing::warn!("a member's response to an admin call is invalid: {}", error.0);
-    Error::OutcomeUnknown { reason: INVALID_RESPONSE }
+    tracing::warn!(
+        "a member's response to an admin call is invalid: {}",
+        error.0
+    );
+    Error::OutcomeUnknown {
+        reason: INVALID_RESPONSE,
+    }
 }

@@ -37,10 +37,20 @@ pub(super) enum Frame {
 
 impl<'a> StreamingCall<'a> {
     /// Connects and sends `call`.
-    pub(super) async fn begin(address: &'a str, remote: &Remote, call: AdminCall) -> Result<Self, Error> {
+    pub(super) async fn begin(
+        address: &'a str,
+        remote: &Remote,
+        call: AdminCall,
+    ) -> Result<Self, Error> {
         let (reader, writer) = remote.dial().await?.into_split();
-        let mut connection = Self { address, reader, writer };
-        let sent = connection.send(&wire::encode_call(NUMBER, &Call::Admin(call))).await;
+        let mut connection = Self {
+            address,
+            reader,
+            writer,
+        };
+        let sent = connection
+            .send(&wire::encode_call(NUMBER, &Call::Admin(call)))
+            .await;
         sent.map_err(|error| Error::unreachable(address, &error.to_string()))?;
         Ok(connection)
     }
@@ -67,9 +77,16 @@ pub(super) async fn next(reader: &mut Reader) -> Result<Frame, &'static str> {
 
 /// Reads and decodes a frame. Returns `None` if the connection broke or the frame is invalid.
 async fn read(reader: &mut Reader) -> Option<Frame> {
-    let contents = read_frame(reader, RESPONSE_BYTES_MAX.max(CHUNK_BYTES_MAX) + OVERHEAD_BYTES).await.ok()?;
+    let contents = read_frame(
+        reader,
+        RESPONSE_BYTES_MAX.max(CHUNK_BYTES_MAX) + OVERHEAD_BYTES,
+    )
+    .await
+    .ok()?;
     match wire::decode_chunk(&contents) {
         Some(chunk) => Some(Frame::Chunk(chunk)),
-        None => wire::decode_reply(contents).ok().map(|(_, call_result, _)| Frame::Reply(call_result)),
+        None => wire::decode_reply(contents)
+            .ok()
+            .map(|(_, call_result, _)| Frame::Reply(call_result)),
     }
 }

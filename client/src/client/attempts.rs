@@ -27,8 +27,12 @@ impl Attempts {
     pub(crate) fn new(config: &ClientConfig, first: usize, members: usize) -> Self {
         let deadline = Time::ZERO + config.deadline.min(DEADLINE_MAX);
         let backoff = Backoff::new(config.pause, BACKOFF_MAX);
-        let retry = Retry::new(RetrySafety::Idempotent, deadline, backoff).round_robin(first, members);
-        Self { begun: Instant::now(), retry }
+        let retry =
+            Retry::new(RetrySafety::Idempotent, deadline, backoff).round_robin(first, members);
+        Self {
+            begun: Instant::now(),
+            retry,
+        }
     }
 
     /// Returns the position of the next member to try, modulo the number of members.
@@ -61,7 +65,9 @@ impl Attempts {
         if matches!(error, Error::SessionExpired { .. }) {
             // The caller may continue in a new session. A running member has responded, so a later
             // timeout must not blame the members that were unreachable.
-            self.retry.failures.remember(FailureKind::Unavailable, error.clone());
+            self.retry
+                .failures
+                .remember(FailureKind::Unavailable, error.clone());
             return Err(error);
         }
         let kind = match FailureKind::of(&error) {
@@ -84,8 +90,13 @@ impl Attempts {
     /// and not a single attempt.
     pub(crate) fn timeout_error(&self) -> Error {
         match self.retry.failures.error() {
-            Some(Error::OutcomeUnknown { .. }) => Error::OutcomeUnknown { reason: NO_RESPONSE },
-            Some(Error::NoLeader { removed, .. }) => Error::NoLeader { waited: self.elapsed(), removed },
+            Some(Error::OutcomeUnknown { .. }) => Error::OutcomeUnknown {
+                reason: NO_RESPONSE,
+            },
+            Some(Error::NoLeader { removed, .. }) => Error::NoLeader {
+                waited: self.elapsed(),
+                removed,
+            },
             Some(error @ Error::Stopped { .. }) => error,
             _ => self.no_leader(),
         }
@@ -97,7 +108,10 @@ impl Attempts {
         match self.retry.failures.error() {
             // A member whose state machine is behind has a leader.
             Some(Error::Lagging { .. }) => Error::Lagging { waited },
-            _ => Error::NoLeader { waited, removed: None },
+            _ => Error::NoLeader {
+                waited,
+                removed: None,
+            },
         }
     }
 }
@@ -113,23 +127,40 @@ mod tests {
     }
 
     fn removed() -> Error {
-        Error::NoLeader { waited: Duration::ZERO, removed: Some(Index(7)) }
+        Error::NoLeader {
+            waited: Duration::ZERO,
+            removed: Some(Index(7)),
+        }
     }
 
     #[tokio::test(start_paused = true)]
     async fn unavailable_members_back_off_only_after_full_round() {
         for pause in [ClientConfig::default().pause, BACKOFF_MAX, Duration::MAX] {
-            let config = ClientConfig { pause, deadline: Duration::MAX, ..ClientConfig::default() };
+            let config = ClientConfig {
+                pause,
+                deadline: Duration::MAX,
+                ..ClientConfig::default()
+            };
             let mut attempts = Attempts::new(&config, 0, 3);
             let mut waited = Vec::new();
-            for error in [unavailable(), removed(), unavailable(), unavailable(), unavailable(), removed()] {
+            for error in [
+                unavailable(),
+                removed(),
+                unavailable(),
+                unavailable(),
+                unavailable(),
+                removed(),
+            ] {
                 let begun = Instant::now();
                 attempts.record_failure(error).await.unwrap();
                 waited.push(begun.elapsed());
             }
             let (none, second) = (Duration::ZERO, pause.saturating_mul(2).min(BACKOFF_MAX));
             let first = waited[2];
-            assert!(first > none && (first == pause || pause > BACKOFF_MAX), "{first:?}");
+            assert!(
+                first > none && (first == pause || pause > BACKOFF_MAX),
+                "{first:?}"
+            );
             assert_eq!(waited, [none, none, first, none, none, second]);
         }
     }
@@ -149,8 +180,20 @@ mod tests {
     async fn deadline_exceeded_returns_most_informative_error() {
         assert_eq!(final_error(&[unavailable()]).await, unavailable());
         let outcome = final_error(&[unavailable(), removed(), unavailable()]).await;
-        assert!(matches!(outcome, Error::NoLeader { removed: Some(Index(7)), .. }), "{outcome:?}");
-        let no_leader = Error::NoLeader { waited: Duration::ZERO, removed: None };
+        assert!(
+            matches!(
+                outcome,
+                Error::NoLeader {
+                    removed: Some(Index(7)),
+                    ..
+                }
+            ),
+            "{outcome:?}"
+        );
+        let no_leader = Error::NoLeader {
+            waited: Duration::ZERO,
+            removed: None,
+        };
         let outcome = final_error(&[unavailable(), no_leader, removed()]).await;
         assert!(
             matches!(outcome, Error::NoLeader { removed: None, .. }),
@@ -162,7 +205,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unreachable_member_does_not_hide_stopped_member() {
-        let stopped = Error::Stopped { cause: "the disk failed".into() };
+        let stopped = Error::Stopped {
+            cause: "the disk failed".into(),
+        };
         let mut attempts = Attempts::new(&ClientConfig::default(), 0, 3);
         attempts.record_failure(stopped.clone()).await.unwrap();
         attempts.record_failure(unavailable()).await.unwrap();
@@ -171,10 +216,18 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn refusal_is_retried_only_after_unknown_outcome() {
-        let refused = Error::Refused { reason: "no permission".to_owned() };
-        assert_eq!(final_error(&[unavailable(), refused.clone()]).await, refused);
+        let refused = Error::Refused {
+            reason: "no permission".to_owned(),
+        };
+        assert_eq!(
+            final_error(&[unavailable(), refused.clone()]).await,
+            refused
+        );
         let mut attempts = Attempts::new(&ClientConfig::default(), 0, 3);
-        attempts.record_failure(Error::OutcomeUnknown { reason: "" }).await.unwrap();
+        attempts
+            .record_failure(Error::OutcomeUnknown { reason: "" })
+            .await
+            .unwrap();
         assert_eq!(attempts.record_failure(refused).await, Ok(()));
     }
 }

@@ -62,12 +62,21 @@ mod tests {
 
     #[test]
     fn alternative_setters_set_their_fields() {
-        let [deadline, attempt_max, pause, session_idle_max] = [1, 2, 3, 4].map(Duration::from_secs);
+        let [deadline, attempt_max, pause, session_idle_max] =
+            [1, 2, 3, 4].map(Duration::from_secs);
         let config = ClientConfig::default()
             .request_timeout(deadline)
             .attempt_timeout(attempt_max)
             .backoff(pause)
             .session_timeout(session_idle_max);
-        assert_eq!(config, ClientConfig { deadline, attempt_max, pause, session_idle_max });
+        assert_eq!(
+            config,
+            ClientConfig {
+                deadline,
+                attempt_max,
+                pause,
+                session_idle_max
+            }
+        );
     }
 }

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use consensus_api::internal::{lock};
 use bytes::Bytes;
 use consensus_api::Error;
+use consensus_api::internal::lock;
 use credentials::{ByteStream, Reader, Socket, Writer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -51,10 +51,19 @@ impl Connection {
         let (reader, writer) = socket.into_split();
         let (frames, queue) = mpsc::channel(QUEUE_MAX);
         let replies = Mutex::new(Some(BTreeMap::new()));
-        let in_flight = Arc::new(InFlight { replies, last_reply_at: Mutex::new(Instant::now()) });
+        let in_flight = Arc::new(InFlight {
+            replies,
+            last_reply_at: Mutex::new(Instant::now()),
+        });
         let writing = tokio::spawn(write(writer, queue));
         let reading = tokio::spawn(read(reader, in_flight.clone()));
-        Self { address, last_number: AtomicU64::new(0), frames, in_flight, tasks: [writing, reading] }
+        Self {
+            address,
+            last_number: AtomicU64::new(0),
+            frames,
+            in_flight,
+            tasks: [writing, reading],
+        }
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -63,13 +72,18 @@ impl Connection {
 
     /// Sends a call and waits for its reply.
     pub(crate) async fn ask(&self, call: &Call) -> Result<ReplyAndReason, Error> {
-        let lost = Error::OutcomeUnknown { reason: CONNECTION_LOST };
+        let lost = Error::OutcomeUnknown {
+            reason: CONNECTION_LOST,
+        };
         let number = self.last_number.fetch_add(1, Ordering::Relaxed) + 1;
         let (sender, receiver) = oneshot::channel();
         let Some(_guard) = InFlightGuard::begin(&self.in_flight, number, sender) else {
             return Err(Error::unreachable(&self.address, "the connection broke"));
         };
-        self.frames.send(wire::encode_call(number, call)).await.map_err(|_| lost.clone())?;
+        self.frames
+            .send(wire::encode_call(number, call))
+            .await
+            .map_err(|_| lost.clone())?;
         receiver.await.map_err(|_| lost)
     }
 }
@@ -94,16 +108,22 @@ impl<'a> InFlightGuard<'a> {
         response: oneshot::Sender<ReplyAndReason>,
     ) -> Option<Self> {
         lock(&in_flight.replies).as_mut()?.insert(number, response);
-        Some(Self { in_flight, number, begun: Instant::now() })
+        Some(Self {
+            in_flight,
+            number,
+            begun: Instant::now(),
+        })
     }
 }
 
 impl Drop for InFlightGuard<'_> {
     fn drop(&mut self) {
         let mut replies = lock(&self.in_flight.replies);
-        let is_abandoned = replies.as_mut().is_some_and(|replies| replies.remove(&self.number).is_some());
-        let is_silent =
-            *lock(&self.in_flight.last_reply_at) < self.begun && self.begun.elapsed() >= IDLE_TIMEOUT;
+        let is_abandoned = replies
+            .as_mut()
+            .is_some_and(|replies| replies.remove(&self.number).is_some());
+        let is_silent = *lock(&self.in_flight.last_reply_at) < self.begun
+            && self.begun.elapsed() >= IDLE_TIMEOUT;
         if is_abandoned && is_silent {
             *replies = None;
         }
@@ -121,9 +141,13 @@ async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Bytes>) {
 /// Dispatches replies until the connection ends, and then fails all requests in flight.
 async fn read(mut reader: Reader, in_flight: Arc<InFlight>) {
     while let Ok(contents) = read_frame(&mut reader, RESPONSE_BYTES_MAX + OVERHEAD_BYTES).await {
-        let Ok((number, call_result, reason)) = wire::decode_reply(contents) else { break };
+        let Ok((number, call_result, reason)) = wire::decode_reply(contents) else {
+            break;
+        };
         *lock(&in_flight.last_reply_at) = Instant::now();
-        let sender = lock(&in_flight.replies).as_mut().and_then(|replies| replies.remove(&number));
+        let sender = lock(&in_flight.replies)
+            .as_mut()
+            .and_then(|replies| replies.remove(&number));
         if let Some(sender) = sender {
             // The caller may have given up.
             let _ = sender.send((call_result, reason));

@@ -30,29 +30,44 @@ impl ClientCredentials {
     /// Sets the shared secret. Client and member both prove that they know the secret.
     #[must_use]
     pub fn secret(self, secret: Secret) -> Self {
-        Self { secret: Some(secret), ..self }
+        Self {
+            secret: Some(secret),
+            ..self
+        }
     }
 
     /// Connects with TLS.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(self, tls: ClientTls) -> Self {
-        Self { tls: Some(tls), ..self }
+        Self {
+            tls: Some(tls),
+            ..self
+        }
     }
 
     /// Opens connections with `dialer` instead of TCP. The dialer alone interprets the members' addresses.
     #[must_use]
     pub fn dialer(self, dialer: impl Dialer) -> Self {
-        Self { dialer: SharedDialer::new(dialer), ..self }
+        Self {
+            dialer: SharedDialer::new(dialer),
+            ..self
+        }
     }
 
     /// Selects the handshake that allows an empty cluster name. Members of version 0.1.0 do not support that handshake.
     pub(crate) fn for_admin(self) -> Self {
-        Self { is_admin: true, ..self }
+        Self {
+            is_admin: true,
+            ..self
+        }
     }
 
     /// Runs the TLS handshake with the member at `address`, if TLS is configured. The error is a message for the user.
-    #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "with TLS there is more to do"))]
+    #[cfg_attr(
+        not(feature = "tls"),
+        allow(clippy::unused_async, reason = "with TLS there is more to do")
+    )]
     pub(crate) async fn secure(
         &self,
         stream: ByteStream,
@@ -60,7 +75,9 @@ impl ClientCredentials {
     ) -> Result<Socket<ByteStream>, String> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            return tls.handshake(stream, self.dialer.server_name(address)).await;
+            return tls
+                .handshake(stream, self.dialer.server_name(address))
+                .await;
         }
         let _ = address;
         Ok(Socket::Plain(stream))

@@ -36,11 +36,21 @@ pub(crate) async fn dial(
 ) -> Result<Socket<ByteStream>, Error> {
     let deadline = Instant::now() + connect_timeout;
     let unreachable = |problem: &str| Error::unreachable(address, problem);
-    let address = &credentials.dialer.check_address(address).map_err(|problem| unreachable(&problem.0))?;
+    let address = &credentials
+        .dialer
+        .check_address(address)
+        .map_err(|problem| unreachable(&problem.0))?;
     let resolved = timeout(connect_timeout, credentials.dialer.resolve(address)).await;
     let resolved = resolved.map_err(|_| unreachable("its name is not resolved"))?;
     let resolved = resolved.map_err(|error| unreachable(&error.to_string()))?;
-    Target { address, cluster, destination, credentials }.connect_first(&resolved, deadline).await
+    Target {
+        address,
+        cluster,
+        destination,
+        credentials,
+    }
+    .connect_first(&resolved, deadline)
+    .await
 }
 
 impl Target<'_> {
@@ -56,8 +66,11 @@ impl Target<'_> {
         let mut failures = Failures::new(RetrySafety::ReadOnly);
         loop {
             handshakes.extend(untried.next().map(|address| self.run_handshake(address)));
-            let until =
-                if untried.len() == 0 { deadline } else { deadline.min(Instant::now() + ATTEMPT_DELAY) };
+            let until = if untried.len() == 0 {
+                deadline
+            } else {
+                deadline.min(Instant::now() + ATTEMPT_DELAY)
+            };
             match timeout_at(until, handshakes.next()).await {
                 Ok(Some(Ok(socket))) => return Ok(socket),
                 Ok(Some(Err(error))) => failures.remember(FailureKind::of(&error), error),
@@ -65,19 +78,35 @@ impl Target<'_> {
                 Ok(None) | Err(_) => break,
             }
         }
-        let problem = if addresses.is_empty() { "its name has no address" } else { NO_RESPONSE };
-        Err(failures.error().unwrap_or_else(|| Error::unreachable(self.address, problem)))
+        let problem = if addresses.is_empty() {
+            "its name has no address"
+        } else {
+            NO_RESPONSE
+        };
+        Err(failures
+            .error()
+            .unwrap_or_else(|| Error::unreachable(self.address, problem)))
     }
 
     async fn run_handshake(&self, address: &str) -> Result<Socket<ByteStream>, Error> {
         let dialled = self.credentials.dialer.dial(address).await;
-        let stream = dialled.map_err(|error| Error::unreachable(self.address, &error.to_string()))?;
+        let stream =
+            dialled.map_err(|error| Error::unreachable(self.address, &error.to_string()))?;
         enable_keepalive_if_tcp(&stream);
         let failed = |problem: String| Error::handshake_failed(self.address, &printable(&problem));
-        let mut socket = self.credentials.secure(stream, self.address).await.map_err(failed)?;
-        client_handshake(&mut socket, self.cluster, self.destination, self.credentials)
+        let mut socket = self
+            .credentials
+            .secure(stream, self.address)
             .await
             .map_err(failed)?;
+        client_handshake(
+            &mut socket,
+            self.cluster,
+            self.destination,
+            self.credentials,
+        )
+        .await
+        .map_err(failed)?;
         Ok(socket)
     }
 }
@@ -114,9 +143,14 @@ mod tests {
             credentials: &credentials,
         };
         let socket = target.connect_first(&addresses, deadline);
-        let socket =
-            timeout(Duration::from_secs(10), socket).await.expect("the live address is tried early").unwrap();
-        assert_eq!(socket.get_ref().remote_addr().unwrap().to_string(), addresses[1]);
+        let socket = timeout(Duration::from_secs(10), socket)
+            .await
+            .expect("the live address is tried early")
+            .unwrap();
+        assert_eq!(
+            socket.get_ref().remote_addr().unwrap().to_string(),
+            addresses[1]
+        );
         handshake.await.unwrap();
     }
 }

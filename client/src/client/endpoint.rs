@@ -45,7 +45,9 @@ impl<S: Queryable, D> InProcess<S, D> {
     where
         D: 'static,
     {
-        nodes.into_iter().map(|node| -> (_, Arc<dyn Endpoint>) { (node.id(), Arc::new(Self::new(node))) })
+        nodes
+            .into_iter()
+            .map(|node| -> (_, Arc<dyn Endpoint>) { (node.id(), Arc::new(Self::new(node))) })
     }
 }
 
@@ -74,6 +76,8 @@ async fn execute<S: Queryable, D>(node: &Node<S, D>, request: Request) -> Result
             };
             Ok(Reply::Session(index, response))
         }
-        Request::Query { level, query } => run_query(node, level, query, Ok).await.map(Reply::Query),
+        Request::Query { level, query } => {
+            run_query(node, level, query, Ok).await.map(Reply::Query)
+        }
     }
 }

@@ -31,9 +31,13 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
         credentials: impl Into<ClientCredentials>,
     ) -> Self {
         let (cluster, credentials) = (cluster.into(), credentials.into());
-        let member =
-            |address| Remote::of_extension(R::EXTENSION, cluster.clone(), address, credentials.clone());
-        Self { members: addresses.into_iter().map(Into::into).map(member).collect(), request: PhantomData }
+        let member = |address| {
+            Remote::of_extension(R::EXTENSION, cluster.clone(), address, credentials.clone())
+        };
+        Self {
+            members: addresses.into_iter().map(Into::into).map(member).collect(),
+            request: PhantomData,
+        }
     }
 
     /// Sends `request` to the first member that admits this client, and waits for the response. The request is sent at most once. Only
@@ -44,7 +48,10 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
     /// * [`Error::Refused`] if this client lacks the permission, or the member cannot decode the request.
     /// * [`Error::Busy`] or [`Error::TooLarge`] if the member has dropped the response to a read.
     /// * [`Error::OutcomeUnknown`] if the request was sent, and no valid response arrived.
-    pub fn call(&self, request: &R) -> impl Future<Output = Result<R::Response, Error>> + Send + use<'_, R> {
+    pub fn call(
+        &self,
+        request: &R,
+    ) -> impl Future<Output = Result<R::Response, Error>> + Send + use<'_, R> {
         let call = encode(request).map(Call::Extension);
         async move { send(&self.members, &call?).await }
     }
@@ -63,13 +70,17 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
 
 /// Sends `call` to the first of `members` that admits the client, and decodes the response.
 async fn send<T: Payload>(members: &[Remote], call: &Call) -> Result<T, Error> {
-    let invalid = || Error::OutcomeUnknown { reason: INVALID_RESPONSE };
+    let invalid = || Error::OutcomeUnknown {
+        reason: INVALID_RESPONSE,
+    };
     let mut failures = Failures::new(RetrySafety::AtMostOnce);
     for member in members {
         match member.call(call).await {
             Ok(Reply::Query(response)) => return T::decode(response).map_err(|_| invalid()),
             Ok(_) => return Err(invalid()),
-            Err(error) if error.is_unreachable() => failures.record(FailureKind::of(&error), error)?,
+            Err(error) if error.is_unreachable() => {
+                failures.record(FailureKind::of(&error), error)?
+            }
             Err(error) => return Err(error),
         }
     }
@@ -80,6 +91,8 @@ async fn send<T: Payload>(members: &[Remote], call: &Call) -> Result<T, Error> {
 
 impl<R> fmt::Debug for ExtensionClient<R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ExtensionClient").field("members", &self.members).finish()
+        f.debug_struct("ExtensionClient")
+            .field("members", &self.members)
+            .finish()
     }
 }

@@ -11,13 +11,12 @@ use crate::client::tls::refusal_in;
 use crate::legacy::no_group;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
-    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED,
-    WELCOME, nonce,
+    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC,
+    REFUSED, WELCOME, nonce,
 };
 
 const NO_LISTENER: &str = "the address is not the client port of a cluster";
-const CLOSED: &str =
-    "it closed the connection, as the members' port does; give the address of the member's client port";
+const CLOSED: &str = "it closed the connection, as the members' port does; give the address of the member's client port";
 const CLOSED_TO_PROOFS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support secrets";
 pub(crate) const CLOSED_TO_GROUPS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support groups";
 pub(crate) const CLOSED_TO_EXTENSIONS: &str = "it closed the connection, as the members' port does; give the address of the member's client port, or upgrade a member that does not support extensions";
@@ -67,16 +66,26 @@ pub(crate) async fn client_handshake(
         _ => return Err(NO_LISTENER.to_owned()),
     }
     challenge.resize(1 + NONCE_BYTES, 0);
-    stream.read_exact(&mut challenge[1..]).await.map_err(describe)?;
+    stream
+        .read_exact(&mut challenge[1..])
+        .await
+        .map_err(describe)?;
     let key = secret.map(|secret| secret.proving_key(false));
     let mut response = vec![u8::from(key.is_some()) * PROOF];
-    response.extend(key.iter().flat_map(|key| key.proof(Side::Caller, &hello, &challenge)));
+    response.extend(
+        key.iter()
+            .flat_map(|key| key.proof(Side::Caller, &hello, &challenge)),
+    );
     send(stream, &response).await;
     read_admission(stream, describe).await?;
     let Some(key) = key else { return Ok(()) };
     let mut proof = [0; PROOF_BYTES];
     stream.read_exact(&mut proof).await.map_err(describe)?;
-    if key.is_proof(&proof, Side::Called, &hello, &challenge) { Ok(()) } else { Err(UNPROVEN.to_owned()) }
+    if key.is_proof(&proof, Side::Called, &hello, &challenge) {
+        Ok(())
+    } else {
+        Err(UNPROVEN.to_owned())
+    }
 }
 
 /// Reads whether the member admits this client. `closed` describes a connection that ends instead.

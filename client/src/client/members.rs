@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, RwLock};
 
-use consensus_api::internal::{ignore_poison};
 use consensus_api::NodeId;
+use consensus_api::internal::ignore_poison;
 
 use crate::client::endpoint::Endpoint;
 
@@ -19,7 +19,10 @@ pub(crate) struct Members {
 
 impl Members {
     pub(crate) fn new(members: impl IntoIterator<Item = Member>) -> Self {
-        Self { known: RwLock::new(members.into_iter().collect()), preferred: AtomicUsize::new(0) }
+        Self {
+            known: RwLock::new(members.into_iter().collect()),
+            preferred: AtomicUsize::new(0),
+        }
     }
 
     pub(crate) fn replace(&self, members: impl IntoIterator<Item = Member>) {
@@ -40,7 +43,10 @@ impl Members {
     pub(crate) fn record_accepted(&self, (member, endpoint): &Member) {
         let position = self.with_list(|known| {
             let position_of = |id: NodeId| known.iter().position(|(member, _)| *member == id);
-            endpoint.leader().and_then(position_of).or_else(|| position_of(*member))
+            endpoint
+                .leader()
+                .and_then(position_of)
+                .or_else(|| position_of(*member))
         });
         if let Some(position) = position {
             self.preferred.store(position, Ordering::Relaxed);
@@ -49,7 +55,11 @@ impl Members {
 
     /// Returns the first explanation of a missing leader that any endpoint has.
     pub(crate) fn why_no_leader(&self) -> Option<String> {
-        self.with_list(|known| known.iter().find_map(|(_, endpoint)| endpoint.why_no_leader()))
+        self.with_list(|known| {
+            known
+                .iter()
+                .find_map(|(_, endpoint)| endpoint.why_no_leader())
+        })
     }
 
     pub(crate) fn count(&self) -> usize {

@@ -108,7 +108,10 @@ impl<S: Queryable> Client<S> {
             written: AtomicU64::new(0),
             session: Mutex::new(None),
         };
-        Self { shared: Arc::new(shared), machine: PhantomData }
+        Self {
+            shared: Arc::new(shared),
+            machine: PhantomData,
+        }
     }
 
     /// Replaces the member list of this client and its clones.
@@ -193,8 +196,12 @@ impl Shared {
         Box::pin(async {
             let mut attempts = self.attempts();
             let session = self.current_session(&attempts).await?.take();
-            let Some(session) = session else { return Ok(()) };
-            let op = SessionOp::Close { session: session.id };
+            let Some(session) = session else {
+                return Ok(());
+            };
+            let op = SessionOp::Close {
+                session: session.id,
+            };
             self.session_request(op, &mut attempts).await.map(drop)
         })
     }
@@ -212,7 +219,10 @@ impl Shared {
             let number = timeout(attempts.time_left(), session.next_sequence())
                 .await
                 .map_err(|_| attempts.timeout_error())?;
-            match self.send_command(&session, &number, &command, &mut attempts).await {
+            match self
+                .send_command(&session, &number, &command, &mut attempts)
+                .await
+            {
                 // The command was not applied, so it can be sent in a new session.
                 Err(Error::SessionExpired { .. }) if !attempts.may_have_happened() => {
                     self.discard_session(&session, &attempts).await?;
@@ -220,10 +230,16 @@ impl Shared {
                 Err(Error::SessionExpired { .. }) => {
                     // If the deadline passes first, the next command finds the expired session and discards it.
                     let _ = self.discard_session(&session, &attempts).await;
-                    return Err(Error::OutcomeUnknown { reason: SESSION_GONE });
+                    return Err(Error::OutcomeUnknown {
+                        reason: SESSION_GONE,
+                    });
                 }
                 Ok((index, SessionAnswer::Answered(response))) => return Ok((index, response)),
-                Ok(_) => return Err(Error::OutcomeUnknown { reason: RESPONSE_UNAVAILABLE }),
+                Ok(_) => {
+                    return Err(Error::OutcomeUnknown {
+                        reason: RESPONSE_UNAVAILABLE,
+                    });
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -243,11 +259,18 @@ impl Shared {
                 sequence: number.sequence,
                 acknowledged: session.acknowledged(),
             };
-            let request = Request::Session { op, command: command.clone() };
+            let request = Request::Session {
+                op,
+                command: command.clone(),
+            };
             match self.attempt(request, attempts).await {
                 Ok(Reply::Session(index, response)) => return Ok((index, response)),
                 Ok(Reply::Query(_)) => {
-                    attempts.record_failure(Error::OutcomeUnknown { reason: NO_RESPONSE }).await?;
+                    attempts
+                        .record_failure(Error::OutcomeUnknown {
+                            reason: NO_RESPONSE,
+                        })
+                        .await?;
                 }
                 Err(error) => attempts.record_failure(error).await?,
             }
@@ -265,8 +288,9 @@ impl Shared {
         let idle_max_ms = u64::try_from(idle_max.as_millis()).unwrap_or(u64::MAX);
         let id = loop {
             // Retrying is harmless, because an unused session expires.
-            if let (_, SessionAnswer::Opened(id)) =
-                self.session_request(SessionOp::Open { idle_max_ms }, attempts).await?
+            if let (_, SessionAnswer::Opened(id)) = self
+                .session_request(SessionOp::Open { idle_max_ms }, attempts)
+                .await?
             {
                 break id;
             }
@@ -275,9 +299,16 @@ impl Shared {
     }
 
     /// Discards `session` if it is still current, so that the next command opens a new session.
-    async fn discard_session(&self, session: &Arc<Session>, attempts: &Attempts) -> Result<(), Error> {
+    async fn discard_session(
+        &self,
+        session: &Arc<Session>,
+        attempts: &Attempts,
+    ) -> Result<(), Error> {
         let mut current = self.current_session(attempts).await?;
-        if current.as_ref().is_some_and(|current| Arc::ptr_eq(current, session)) {
+        if current
+            .as_ref()
+            .is_some_and(|current| Arc::ptr_eq(current, session))
+        {
             *current = None;
         }
         Ok(())
@@ -288,7 +319,9 @@ impl Shared {
         &self,
         attempts: &Attempts,
     ) -> Result<MutexGuard<'_, Option<Arc<Session>>>, Error> {
-        timeout(attempts.time_left(), self.session.lock()).await.map_err(|_| attempts.timeout_error())
+        timeout(attempts.time_left(), self.session.lock())
+            .await
+            .map_err(|_| attempts.timeout_error())
     }
 
     /// Opens or closes a session. Both are safe to retry, so their outcome is never uncertain.
@@ -298,7 +331,15 @@ impl Shared {
         attempts: &mut Attempts,
     ) -> Result<(Index, SessionAnswer), Error> {
         loop {
-            let result = self.attempt(Request::Session { op, command: Bytes::new() }, attempts).await;
+            let result = self
+                .attempt(
+                    Request::Session {
+                        op,
+                        command: Bytes::new(),
+                    },
+                    attempts,
+                )
+                .await;
             match result {
                 Ok(Reply::Session(index, response)) => return Ok((index, response)),
                 Ok(Reply::Query(_)) | Err(Error::OutcomeUnknown { .. }) => {
@@ -313,7 +354,15 @@ impl Shared {
         let first = self.reads.fetch_add(1, Ordering::Relaxed);
         let mut attempts = Attempts::new(&self.config, first, self.members.count());
         loop {
-            let result = self.attempt(Request::Query { level, query: query.clone() }, &mut attempts).await;
+            let result = self
+                .attempt(
+                    Request::Query {
+                        level,
+                        query: query.clone(),
+                    },
+                    &mut attempts,
+                )
+                .await;
             match result {
                 Ok(Reply::Query(response)) => return Ok(response),
                 Ok(Reply::Session(..)) | Err(Error::OutcomeUnknown { .. }) => {
@@ -340,7 +389,9 @@ impl Shared {
             });
         };
         let result = timeout(left.min(self.config.attempt_max), member.1.ask(request)).await;
-        let reply = result.unwrap_or(Err(Error::OutcomeUnknown { reason: NO_RESPONSE }));
+        let reply = result.unwrap_or(Err(Error::OutcomeUnknown {
+            reason: NO_RESPONSE,
+        }));
         if reply.is_ok() && is_write {
             self.members.record_accepted(&member);
         }
@@ -349,18 +400,25 @@ impl Shared {
 }
 
 fn undecodable(error: &consensus_api::PayloadError, reason: &'static str) -> Error {
-    tracing::warn!("a response does not decode, so client and members differ in their types: {error}");
+    tracing::warn!(
+        "a response does not decode, so client and members differ in their types: {error}"
+    );
     Error::OutcomeUnknown { reason }
 }
 
 impl<S> Clone for Client<S> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), machine: PhantomData }
+        Self {
+            shared: self.shared.clone(),
+            machine: PhantomData,
+        }
     }
 }
 
 impl<S> fmt::Debug for Client<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("members", &self.shared.members.ids()).finish_non_exhaustive()
+        f.debug_struct("Client")
+            .field("members", &self.shared.members.ids())
+            .finish_non_exhaustive()
     }
 }

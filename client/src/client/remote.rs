@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use consensus_api::internal::{lock};
 use async_trait::async_trait;
+use consensus_api::internal::lock;
 use consensus_api::{Error, GroupId, NodeId};
 use credentials::{ByteStream, Dialer, Secret, Socket, printable};
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
@@ -58,11 +58,20 @@ const UNRESPONSIVE_BACKOFF: Duration = Duration::from_secs(1);
 impl Remote {
     /// Creates the endpoint of the member of `cluster` whose client listener is at `address` (`host:port`).
     pub fn new(cluster: impl Into<String>, address: impl Into<String>) -> Self {
-        Self::with_timeout(CONNECT_TIMEOUT, cluster.into(), address.into(), ClientCredentials::default())
+        Self::with_timeout(
+            CONNECT_TIMEOUT,
+            cluster.into(),
+            address.into(),
+            ClientCredentials::default(),
+        )
     }
 
     /// Creates an endpoint like [`new`](Self::new), for a member that [requires a secret](crate::ClientAccess). Authentication is mutual.
-    pub fn with_secret(cluster: impl Into<String>, address: impl Into<String>, secret: Secret) -> Self {
+    pub fn with_secret(
+        cluster: impl Into<String>,
+        address: impl Into<String>,
+        secret: Secret,
+    ) -> Self {
         Self::with_credentials(cluster, address, secret)
     }
 
@@ -72,7 +81,12 @@ impl Remote {
         address: impl Into<String>,
         credentials: impl Into<ClientCredentials>,
     ) -> Self {
-        Self::with_timeout(CONNECT_TIMEOUT, cluster.into(), address.into(), credentials.into())
+        Self::with_timeout(
+            CONNECT_TIMEOUT,
+            cluster.into(),
+            address.into(),
+            credentials.into(),
+        )
     }
 
     pub(crate) fn with_timeout(
@@ -81,7 +95,13 @@ impl Remote {
         address: String,
         credentials: ClientCredentials,
     ) -> Self {
-        Self::from_parts(cluster, Destination::DEFAULT, address, credentials, connect_timeout)
+        Self::from_parts(
+            cluster,
+            Destination::DEFAULT,
+            address,
+            credentials,
+            connect_timeout,
+        )
     }
 
     /// Creates the connection state for the extension `name` of a member.
@@ -139,8 +159,20 @@ impl Remote {
 
     /// Returns an endpoint for `destination` at the same address, with its own connection.
     fn with_destination(&self, destination: Destination) -> Self {
-        let RemoteInner { cluster, address, credentials, connect_timeout, .. } = &*self.inner;
-        Self::from_parts(cluster.clone(), destination, address.clone(), credentials.clone(), *connect_timeout)
+        let RemoteInner {
+            cluster,
+            address,
+            credentials,
+            connect_timeout,
+            ..
+        } = &*self.inner;
+        Self::from_parts(
+            cluster.clone(),
+            destination,
+            address.clone(),
+            credentials.clone(),
+            *connect_timeout,
+        )
     }
 
     /// Returns an endpoint for each pair of node ID and client address, for [`Client::with_config`](crate::Client::with_config).
@@ -177,26 +209,37 @@ impl Remote {
         credentials: impl Into<ClientCredentials>,
     ) -> impl Iterator<Item = (NodeId, Arc<dyn Endpoint>)> {
         let (cluster, group, credentials) = (cluster.into(), group.into(), credentials.into());
-        let members: Vec<(NodeId, String)> =
-            members.into_iter().map(|(member, address)| (member.into(), address.into())).collect();
-        let are_all_invalid =
-            members.iter().all(|(_, address)| credentials.dialer.check_address(address).is_err());
-        members.into_iter().map(move |(member, address)| -> (_, Arc<dyn Endpoint>) {
-            let address_error = credentials
-                .dialer
-                .check_address(&address)
-                .err()
-                .filter(|_| are_all_invalid)
-                .map(|error| error.0);
-            let remote = Self::from_parts(
-                cluster.clone(),
-                Destination::Group(group),
-                address,
-                credentials.clone(),
-                CONNECT_TIMEOUT,
-            );
-            (member, Arc::new(Self { address_error, ..remote }))
-        })
+        let members: Vec<(NodeId, String)> = members
+            .into_iter()
+            .map(|(member, address)| (member.into(), address.into()))
+            .collect();
+        let are_all_invalid = members
+            .iter()
+            .all(|(_, address)| credentials.dialer.check_address(address).is_err());
+        members
+            .into_iter()
+            .map(move |(member, address)| -> (_, Arc<dyn Endpoint>) {
+                let address_error = credentials
+                    .dialer
+                    .check_address(&address)
+                    .err()
+                    .filter(|_| are_all_invalid)
+                    .map(|error| error.0);
+                let remote = Self::from_parts(
+                    cluster.clone(),
+                    Destination::Group(group),
+                    address,
+                    credentials.clone(),
+                    CONNECT_TIMEOUT,
+                );
+                (
+                    member,
+                    Arc::new(Self {
+                        address_error,
+                        ..remote
+                    }),
+                )
+            })
     }
 
     /// Returns the open connection, dialling if needed. Fails at once while the member is unresponsive.
@@ -204,15 +247,19 @@ impl Remote {
         let inner = &self.inner;
         let unresponsive = || {
             let handshake_failure = lock(&inner.handshake_failure).clone();
-            handshake_failure
-                .unwrap_or_else(|| inner.unreachable("it did not respond to the last attempt to connect"))
+            handshake_failure.unwrap_or_else(|| {
+                inner.unreachable("it did not respond to the last attempt to connect")
+            })
         };
         let current = inner.connection.clone();
         let current = match inner.unresponsive_since() {
             None => current.lock_owned().await,
             Some(_) => current.try_lock_owned().map_err(|_| unresponsive())?,
         };
-        if let Some(connection) = current.as_ref().filter(|connection| !connection.has_ended()) {
+        if let Some(connection) = current
+            .as_ref()
+            .filter(|connection| !connection.has_ended())
+        {
             return Ok(connection.clone());
         }
         // The previous holder of the lock may have found the member unresponsive.
@@ -226,12 +273,21 @@ impl Remote {
             return Err(unresponsive());
         }
         // Joining fails only if the runtime shuts down or the task panics.
-        connecting.await.unwrap_or_else(|_| Err(inner.unreachable("this process ends")))
+        connecting
+            .await
+            .unwrap_or_else(|_| Err(inner.unreachable("this process ends")))
     }
 
     /// Opens a dedicated connection for a long transfer, during which the member may stop reading.
     pub(crate) async fn dial(&self) -> Result<Socket<ByteStream>, Error> {
-        let RemoteInner { address, cluster, destination, credentials, connect_timeout, .. } = &*self.inner;
+        let RemoteInner {
+            address,
+            cluster,
+            destination,
+            credentials,
+            connect_timeout,
+            ..
+        } = &*self.inner;
         let socket = dial(address, cluster, destination, credentials, *connect_timeout).await?;
         disable_user_timeout(socket.get_ref());
         Ok(socket)
@@ -240,7 +296,9 @@ impl Remote {
     /// Sends a request or an admin call and waits for the reply.
     pub(crate) async fn call(&self, call: &Call) -> Result<Reply, Error> {
         if let Some(problem) = &self.address_error {
-            return Err(Error::Refused { reason: problem.clone() });
+            return Err(Error::Refused {
+                reason: problem.clone(),
+            });
         }
         // After a connection failure, the member's last explanation of a missing leader is out of date.
         let clear_reason = |error| {
@@ -259,7 +317,11 @@ impl Remote {
         let mut known = lock(&self.no_leader);
         if *known != reason {
             if let Some(reason) = &reason {
-                tracing::warn!("{} has no leader: {}", printable(&self.inner.address), printable(reason));
+                tracing::warn!(
+                    "{} has no leader: {}",
+                    printable(&self.inner.address),
+                    printable(reason)
+                );
             }
             *known = reason;
         }
@@ -280,15 +342,25 @@ impl RemoteInner {
         mut current: OwnedMutexGuard<Option<Arc<Connection>>>,
     ) -> Result<Arc<Connection>, Error> {
         let begun = Instant::now();
-        let connected =
-            dial(&self.address, &self.cluster, &self.destination, &self.credentials, self.connect_timeout)
-                .await;
+        let connected = dial(
+            &self.address,
+            &self.cluster,
+            &self.destination,
+            &self.credentials,
+            self.connect_timeout,
+        )
+        .await;
         let is_unresponsive = connected.is_err() && begun.elapsed() >= UNRESPONSIVE_AFTER;
         *lock(&self.unresponsive_since) = is_unresponsive.then(Instant::now);
-        *lock(&self.handshake_failure) =
-            connected.as_ref().err().filter(|error| error.is_handshake_failure()).cloned();
+        *lock(&self.handshake_failure) = connected
+            .as_ref()
+            .err()
+            .filter(|error| error.is_handshake_failure())
+            .cloned();
         let stream = connected?;
-        Ok(current.insert(Arc::new(Connection::new(self.address.clone(), stream))).clone())
+        Ok(current
+            .insert(Arc::new(Connection::new(self.address.clone(), stream)))
+            .clone())
     }
 }
 
@@ -325,16 +397,27 @@ mod tests {
     #[tokio::test]
     async fn invalid_address_fails_at_once() {
         let ask = async |members: &[(u64, &str)]| {
-            let (_, first) = Remote::members("counters", members.iter().copied()).next().unwrap();
-            let request = Request::Query { level: ReadLevel::Linearizable, query: Bytes::new() };
+            let (_, first) = Remote::members("counters", members.iter().copied())
+                .next()
+                .unwrap();
+            let request = Request::Query {
+                level: ReadLevel::Linearizable,
+                query: Bytes::new(),
+            };
             first.ask(request).await.unwrap_err()
         };
         let refused = ask(&[(1, "127.0.0.1"), (2, "http://a:1")]).await;
         assert!(matches!(refused, Error::Refused { .. }), "{refused:?}");
-        assert!(refused.to_string().contains("write 127.0.0.1:PORT"), "{refused}");
+        assert!(
+            refused.to_string().contains("write 127.0.0.1:PORT"),
+            "{refused}"
+        );
         let skipped = ask(&[(1, "127.0.0.1"), (2, "127.0.0.1:1")]).await;
         assert!(skipped.is_unreachable(), "{skipped:?}");
-        assert!(skipped.to_string().contains("write 127.0.0.1:PORT"), "{skipped}");
+        assert!(
+            skipped.to_string().contains("write 127.0.0.1:PORT"),
+            "{skipped}"
+        );
     }
 
     #[tokio::test]
@@ -354,7 +437,11 @@ mod tests {
         while begun.elapsed() < UNRESPONSIVE_BACKOFF + Duration::from_millis(200) {
             let asked = Instant::now();
             assert!(remote.connection().await.is_err());
-            assert!(asked.elapsed() < connect_timeout, "the request waited {:?}", asked.elapsed());
+            assert!(
+                asked.elapsed() < connect_timeout,
+                "the request waited {:?}",
+                asked.elapsed()
+            );
             sleep(Duration::from_millis(10)).await;
         }
         let handshake = tokio::spawn(async move {
@@ -386,8 +473,18 @@ mod tests {
         let mut hello = [0; MAGIC.len() + 1 + "counters".len()];
         reader.read_exact(&mut hello).await.unwrap();
         let (number, _) = wire::decode_call(read_frame(&mut reader, 1024).await.unwrap()).unwrap();
-        let no_leader = Err(Error::NoLeader { waited: Duration::ZERO, removed: None });
-        writer.write_all(&wire::encode_reply(number, &(None, no_leader), NO_LEADER_REASON)).await.unwrap();
+        let no_leader = Err(Error::NoLeader {
+            waited: Duration::ZERO,
+            removed: None,
+        });
+        writer
+            .write_all(&wire::encode_reply(
+                number,
+                &(None, no_leader),
+                NO_LEADER_REASON,
+            ))
+            .await
+            .unwrap();
         (reader, writer)
     }
 
@@ -395,7 +492,12 @@ mod tests {
     async fn no_leader_reason_is_cleared_on_disconnect() {
         let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let remote = Remote::new("counters", member.local_addr().unwrap().to_string());
-        let ask = || remote.ask(Request::Query { level: ReadLevel::Linearizable, query: Bytes::new() });
+        let ask = || {
+            remote.ask(Request::Query {
+                level: ReadLevel::Linearizable,
+                query: Bytes::new(),
+            })
+        };
         let (_, (mut reader, writer)) = join!(ask(), reply_no_leader(&member));
         assert_eq!(remote.why_no_leader().as_deref(), Some(NO_LEADER_REASON));
         // The member closes the connection instead of replying.
@@ -409,7 +511,15 @@ mod tests {
         let (_, stream) = join!(ask(), reply_no_leader(&member));
         assert_eq!(remote.why_no_leader().as_deref(), Some(NO_LEADER_REASON));
         drop(stream);
-        while !remote.inner.connection.lock().await.as_ref().unwrap().has_ended() {
+        while !remote
+            .inner
+            .connection
+            .lock()
+            .await
+            .as_ref()
+            .unwrap()
+            .has_ended()
+        {
             sleep(Duration::from_millis(1)).await;
         }
         let end = async { drop(member.accept().await.unwrap()) };

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use consensus_api::internal::{lock};
 use consensus_api::SessionId;
+use consensus_api::internal::lock;
 use tokio::sync::Notify;
-
 
 /// An open session, shared by the commands in flight.
 #[derive(Debug)]
@@ -26,7 +25,11 @@ pub(crate) struct SequenceGuard<'a> {
 
 impl Session {
     pub(crate) fn new(id: SessionId) -> Self {
-        Self { id, sequences: Mutex::default(), window_advanced: Notify::new() }
+        Self {
+            id,
+            sequences: Mutex::default(),
+            window_advanced: Notify::new(),
+        }
     }
 
     /// Allocates a sequence number, waiting while the window is full.
@@ -34,7 +37,10 @@ impl Session {
         loop {
             let freed = self.window_advanced.notified();
             if let Some(sequence) = lock(&self.sequences).take() {
-                return SequenceGuard { sequence, session: self };
+                return SequenceGuard {
+                    sequence,
+                    session: self,
+                };
             }
             freed.await;
         }
@@ -94,7 +100,10 @@ mod tests {
     fn lowest_outstanding_advances_past_finished_commands() {
         let mut sequences = Sequences::default();
         assert_eq!(sequences.lowest_outstanding(), 1);
-        assert_eq!([(); 3].map(|()| sequences.take()), [Some(1), Some(2), Some(3)]);
+        assert_eq!(
+            [(); 3].map(|()| sequences.take()),
+            [Some(1), Some(2), Some(3)]
+        );
         sequences.finish(2);
         assert_eq!(sequences.lowest_outstanding(), 1);
         sequences.finish(1);

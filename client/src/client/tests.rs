@@ -50,7 +50,10 @@ impl Endpoint for ExpiringSessions {
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
         let session = SessionId::default();
         match request {
-            Request::Session { op: SessionOp::Command { .. }, .. } => {
+            Request::Session {
+                op: SessionOp::Command { .. },
+                ..
+            } => {
                 if self.commands.fetch_add(1, Ordering::Relaxed) == 0 {
                     sleep(FIRST_REPLY_DELAY).await;
                 }
@@ -72,7 +75,11 @@ impl Endpoint for ExpiringSessions {
 async fn expired_session_reopening_respects_deadline() {
     let member: Arc<dyn Endpoint> = Arc::new(ExpiringSessions::default());
     let minute = Duration::from_secs(60);
-    let config = ClientConfig { attempt_max: minute, session_idle_max: minute, ..ClientConfig::default() };
+    let config = ClientConfig {
+        attempt_max: minute,
+        session_idle_max: minute,
+        ..ClientConfig::default()
+    };
     let client = Client::<Sum>::with_config([(NodeId(1), member)], config.clone());
     let (other, begun) = (client.clone(), Instant::now());
     let first = tokio::spawn(async move { (client.execute(&1).await, begun.elapsed()) });
@@ -80,7 +87,10 @@ async fn expired_session_reopening_respects_deadline() {
     let second = tokio::spawn(async move { other.execute(&1).await });
     let (ended, after) = first.await.unwrap();
     assert!(matches!(ended, Err(Error::NoLeader { .. })), "{ended:?}");
-    assert!(after <= config.deadline + Duration::from_millis(10), "the request ended after {after:?}");
+    assert!(
+        after <= config.deadline + Duration::from_millis(10),
+        "the request ended after {after:?}"
+    );
     assert!(second.await.unwrap().is_err());
 }
 
@@ -95,14 +105,24 @@ impl Endpoint for HighLatency {
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
         sleep(self.round_trip).await;
         let (session, mut expiries) = (SessionId::default(), self.expiries.lock().unwrap());
-        if let Request::Session { op: SessionOp::Open { idle_max_ms }, .. } = request {
+        if let Request::Session {
+            op: SessionOp::Open { idle_max_ms },
+            ..
+        } = request
+        {
             expiries.push(Instant::now() + Duration::from_millis(idle_max_ms));
             return Ok(Reply::Session(Index(1), SessionAnswer::Opened(session)));
         }
-        if expiries.last().is_none_or(|expiry| *expiry <= Instant::now()) {
+        if expiries
+            .last()
+            .is_none_or(|expiry| *expiry <= Instant::now())
+        {
             return Err(Error::SessionExpired { session });
         }
-        Ok(Reply::Session(Index(2), SessionAnswer::Answered(encode(&7_u64)?)))
+        Ok(Reply::Session(
+            Index(2),
+            SessionAnswer::Answered(encode(&7_u64)?),
+        ))
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -112,13 +132,27 @@ impl Endpoint for HighLatency {
 
 #[tokio::test(start_paused = true)]
 async fn session_timeout_below_round_trip_reopens_once() {
-    for (idle_max_ms, round_trip_ms, sessions) in [(1, 2, 2), (1, 5000, 2), (100, 100, 2), (101, 100, 1)] {
-        let [session_idle_max, round_trip] = [idle_max_ms, round_trip_ms].map(Duration::from_millis);
-        let member = Arc::new(HighLatency { round_trip, expiries: Vec::new().into() });
-        let config = ClientConfig { session_idle_max, ..ClientConfig::default() };
-        let client = Client::<Sum>::with_config([(NodeId(1), member.clone() as Arc<dyn Endpoint>)], config);
+    for (idle_max_ms, round_trip_ms, sessions) in
+        [(1, 2, 2), (1, 5000, 2), (100, 100, 2), (101, 100, 1)]
+    {
+        let [session_idle_max, round_trip] =
+            [idle_max_ms, round_trip_ms].map(Duration::from_millis);
+        let member = Arc::new(HighLatency {
+            round_trip,
+            expiries: Vec::new().into(),
+        });
+        let config = ClientConfig {
+            session_idle_max,
+            ..ClientConfig::default()
+        };
+        let client =
+            Client::<Sum>::with_config([(NodeId(1), member.clone() as Arc<dyn Endpoint>)], config);
         assert_eq!(client.execute(&7).await, Ok(7));
-        assert_eq!(member.expiries.lock().unwrap().len(), sessions, "{session_idle_max:?}, {round_trip:?}");
+        assert_eq!(
+            member.expiries.lock().unwrap().len(),
+            sessions,
+            "{session_idle_max:?}, {round_trip:?}"
+        );
     }
 }
 
@@ -130,11 +164,20 @@ const OPENED_AFTER: Duration = Duration::from_secs(20);
 #[async_trait]
 impl Endpoint for Slow {
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
-        if !matches!(request, Request::Session { op: SessionOp::Open { .. }, .. }) {
+        if !matches!(
+            request,
+            Request::Session {
+                op: SessionOp::Open { .. },
+                ..
+            }
+        ) {
             return std::future::pending().await;
         }
         sleep(OPENED_AFTER).await;
-        Ok(Reply::Session(Index(1), SessionAnswer::Opened(SessionId::default())))
+        Ok(Reply::Session(
+            Index(1),
+            SessionAnswer::Opened(SessionId::default()),
+        ))
     }
 
     fn leader(&self) -> Option<NodeId> {
@@ -144,14 +187,26 @@ impl Endpoint for Slow {
 
 fn slow() -> (Client<Sum>, ClientConfig) {
     let member: Arc<dyn Endpoint> = Arc::new(Slow);
-    let config = ClientConfig { attempt_max: Duration::from_secs(60), ..ClientConfig::default() };
-    (Client::with_config([(NodeId(1), member)], config.clone()), config)
+    let config = ClientConfig {
+        attempt_max: Duration::from_secs(60),
+        ..ClientConfig::default()
+    };
+    (
+        Client::with_config([(NodeId(1), member)], config.clone()),
+        config,
+    )
 }
 
 /// Returns the error of `ask`, and asserts that `ask` ends by its deadline.
-async fn error_by_deadline<T>(config: &ClientConfig, ask: impl Future<Output = Result<T, Error>>) -> Error {
+async fn error_by_deadline<T>(
+    config: &ClientConfig,
+    ask: impl Future<Output = Result<T, Error>>,
+) -> Error {
     let asked = timeout(config.deadline + Duration::from_millis(10), ask).await;
-    asked.expect("the request ends by its deadline").err().expect("no member responds")
+    asked
+        .expect("the request ends by its deadline")
+        .err()
+        .expect("no member responds")
 }
 
 /// Waiting for the session and closing it share one deadline.
@@ -186,11 +241,21 @@ async fn wrong_address_is_reported_as_unreachable() {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
-    let config = ClientConfig { deadline: Duration::from_secs(1), ..ClientConfig::default() };
-    let client = Client::<Sum>::with_config(Remote::members("sums", [(1_u64, address.clone())]), config);
-    for error in [client.execute(&1).await.unwrap_err(), client.query(&()).await.unwrap_err()] {
+    let config = ClientConfig {
+        deadline: Duration::from_secs(1),
+        ..ClientConfig::default()
+    };
+    let client =
+        Client::<Sum>::with_config(Remote::members("sums", [(1_u64, address.clone())]), config);
+    for error in [
+        client.execute(&1).await.unwrap_err(),
+        client.query(&()).await.unwrap_err(),
+    ] {
         let outcome = error.to_string();
-        assert!(outcome.starts_with(&format!("no member answers at {address}: ")), "{outcome}");
+        assert!(
+            outcome.starts_with(&format!("no member answers at {address}: ")),
+            "{outcome}"
+        );
         assert!(!outcome.contains("the node has stopped"), "{outcome}");
     }
 }
@@ -198,10 +263,19 @@ async fn wrong_address_is_reported_as_unreachable() {
 #[tokio::test]
 async fn option_out_of_range_is_refused_by_name() {
     let member: Arc<dyn Endpoint> = Arc::new(ExpiringSessions::default());
-    let config = ClientConfig { attempt_max: Duration::ZERO, ..ClientConfig::default() };
-    let refused = Client::<Sum>::with_config([(NodeId(1), member)], config).query(&()).await.unwrap_err();
+    let config = ClientConfig {
+        attempt_max: Duration::ZERO,
+        ..ClientConfig::default()
+    };
+    let refused = Client::<Sum>::with_config([(NodeId(1), member)], config)
+        .query(&())
+        .await
+        .unwrap_err();
     let text = "attempt_max is 0ns; it may be";
-    assert!(matches!(&refused, Error::Refused { reason } if reason.contains(text)), "{refused}");
+    assert!(
+        matches!(&refused, Error::Refused { reason } if reason.contains(text)),
+        "{refused}"
+    );
 }
 
 /// An endpoint that fails at random. Its session expires at any time, and it applies each sequence
@@ -222,7 +296,11 @@ impl Endpoint for Faulty {
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
         let mut state = self.0.lock().unwrap();
         let session = SessionId::default();
-        let Request::Session { op: SessionOp::Command { sequence, .. }, .. } = request else {
+        let Request::Session {
+            op: SessionOp::Command { sequence, .. },
+            ..
+        } = request
+        else {
             state.sessions += 1;
             return Ok(Reply::Session(Index(1), SessionAnswer::Opened(session)));
         };
@@ -230,17 +308,29 @@ impl Endpoint for Faulty {
         match state.prng.below(8) {
             0 => {
                 state.applied.insert(command);
-                Ok(Reply::Session(Index(2), SessionAnswer::Answered(encode(&7_u64)?)))
+                Ok(Reply::Session(
+                    Index(2),
+                    SessionAnswer::Answered(encode(&7_u64)?),
+                ))
             }
             1 => {
                 state.applied.insert(command);
-                Err(Error::OutcomeUnknown { reason: "the response was lost" })
+                Err(Error::OutcomeUnknown {
+                    reason: "the response was lost",
+                })
             }
-            2 => Err(Error::OutcomeUnknown { reason: "the request was lost" }),
+            2 => Err(Error::OutcomeUnknown {
+                reason: "the request was lost",
+            }),
             3 => Err(Error::SessionExpired { session }),
-            4 => Err(Error::Refused { reason: "no permission".to_owned() }),
+            4 => Err(Error::Refused {
+                reason: "no permission".to_owned(),
+            }),
             5 => Err(Error::unreachable("node-1:6400", "connection refused")),
-            _ => Err(Error::NoLeader { waited: Duration::ZERO, removed: None }),
+            _ => Err(Error::NoLeader {
+                waited: Duration::ZERO,
+                removed: None,
+            }),
         }
     }
 
@@ -254,7 +344,13 @@ async fn command_with_faulty_member_is_applied_at_most_once() {
     let config = ClientConfig::default().request_timeout(Duration::from_millis(200));
     let mut renumbered = 0;
     for seed in 0..500 {
-        let member = Arc::new(Faulty(FaultyState { prng: Prng(seed), ..FaultyState::default() }.into()));
+        let member = Arc::new(Faulty(
+            FaultyState {
+                prng: Prng(seed),
+                ..FaultyState::default()
+            }
+            .into(),
+        ));
         let endpoint: Arc<dyn Endpoint> = member.clone();
         let client = Client::<Sum>::with_config([(NodeId(1), endpoint)], config.clone());
         let outcome = client.execute(&7).await;
@@ -265,7 +361,10 @@ async fn command_with_faulty_member_is_applied_at_most_once() {
         };
         let state = member.0.lock().unwrap();
         let applied = &state.applied;
-        assert!(allowed_counts.contains(&applied.len()), "seed {seed}: {outcome:?}, applied as {applied:?}");
+        assert!(
+            allowed_counts.contains(&applied.len()),
+            "seed {seed}: {outcome:?}, applied as {applied:?}"
+        );
         renumbered += usize::from(state.sessions > 1);
     }
     assert!(renumbered > 0, "no command got a new sequence number");

@@ -66,7 +66,13 @@ impl ClientTls {
     }
 
     fn with_authority(authority: Source) -> Result<Self, TransportError> {
-        Ok(Self { files: Reloadable::new(Files { authority, client_certificate: None })?, name: None })
+        Ok(Self {
+            files: Reloadable::new(Files {
+                authority,
+                client_certificate: None,
+            })?,
+            name: None,
+        })
     }
 
     /// Adds a client certificate, to which the member may [grant a permission](crate::ListenerTls::admit).
@@ -91,7 +97,9 @@ impl ClientTls {
 
     fn with_certificate(self, certificate: Source, key: Source) -> Result<Self, TransportError> {
         Ok(Self {
-            files: self.files.derive(|files| files.client_certificate = Some((certificate, key)))?,
+            files: self
+                .files
+                .derive(|files| files.client_certificate = Some((certificate, key)))?,
             ..self
         })
     }
@@ -103,9 +111,14 @@ impl ClientTls {
     pub fn server_name(self, name: &str) -> Result<Self, TransportError> {
         let parsed = ServerName::try_from(name.to_owned());
         let name = parsed.map_err(|_| {
-            TransportError(format!("{name:?} is not a host name; use a name from the member's certificate"))
+            TransportError(format!(
+                "{name:?} is not a host name; use a name from the member's certificate"
+            ))
         })?;
-        Ok(Self { name: Some(name), ..self })
+        Ok(Self {
+            name: Some(name),
+            ..self
+        })
     }
 
     /// Reloads the files. New connections use the new certificates; existing connections are not affected.
@@ -126,8 +139,12 @@ impl ClientTls {
         stream: TcpStream,
         address: &Address,
     ) -> Result<impl AsyncRead + AsyncWrite + Send + Unpin + use<>, TransportError> {
-        let host = address.ip().map_or_else(|| address.host().to_owned(), |ip| ip.to_string());
-        self.handshake(stream, Some(host)).await.map_err(TransportError)
+        let host = address
+            .ip()
+            .map_or_else(|| address.host().to_owned(), |ip| ip.to_string());
+        self.handshake(stream, Some(host))
+            .await
+            .map_err(TransportError)
     }
 
     /// Runs the TLS handshake with a member. `host` is the host in the member's address. The error is a message for the user.
@@ -155,15 +172,20 @@ impl Sources for Files {
 
     fn load(&self) -> Result<Self::Loaded, TransportError> {
         let authority = self.authority.read()?;
-        let authorities =
-            tls::authorities(&authority, "give the authority that signs the members' certificates")?;
+        let authorities = tls::authorities(
+            &authority,
+            "give the authority that signs the members' certificates",
+        )?;
         let (mut audit, mut identity) = (CertificateAudit::default(), None);
         audit.add_authorities(&authority, &self.authority);
         if let Some((certificate, key)) = &self.client_certificate {
             let parsed = Certificate::parse(&certificate.read()?, &key.read()?, "the client's")?;
             audit.add_certificate(identity.insert(parsed), certificate);
         }
-        Ok((tls::caller(authorities, identity.as_ref(), PROTOCOL)?, audit))
+        Ok((
+            tls::caller(authorities, identity.as_ref(), PROTOCOL)?,
+            audit,
+        ))
     }
 
     fn check((_, audit): &Self::Loaded) -> Result<(), TransportError> {
@@ -178,11 +200,14 @@ pub(crate) fn refusal_in(error: &io::Error) -> Option<String> {
         Error::InvalidCertificate(problem @ CertificateError::NotValidForNameContext { .. }) => {
             format!("{problem}; dial one of these names, or set it as the server name")
         }
-        Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
-            "another authority has signed its certificate; give the client that authority's".to_owned()
-        }
+        Error::InvalidCertificate(
+            CertificateError::UnknownIssuer | CertificateError::BadSignature,
+        ) => "another authority has signed its certificate; give the client that authority's"
+            .to_owned(),
         Error::InvalidCertificate(problem) => {
-            format!("its certificate is not accepted: {problem}; give the member another certificate")
+            format!(
+                "its certificate is not accepted: {problem}; give the member another certificate"
+            )
         }
         Error::AlertReceived(AlertDescription::NoApplicationProtocol) => {
             "it uses TLS for something else; give the address of its clients' port".to_owned()

@@ -12,7 +12,11 @@ pub(crate) fn encode(group: Option<GroupId>) -> u32 {
 
 /// Returns the group with `number` in a handshake, or `None` for the listener itself.
 pub(crate) fn decode(number: u32) -> Option<GroupId> {
-    if number == NO_GROUP.0 { None } else { Some(GroupId(number)) }
+    if number == NO_GROUP.0 {
+        None
+    } else {
+        Some(GroupId(number))
+    }
 }
 
 /// Checks that clients can name `group`. Returns the reason and the remedy if they cannot.
@@ -37,7 +41,10 @@ mod tests {
 
     #[test]
     fn only_highest_number_names_listener() {
-        for (group, number) in [(None, 0xffff_ffff), (Some(GroupId(0xffff_fffe)), 0xffff_fffe)] {
+        for (group, number) in [
+            (None, 0xffff_ffff),
+            (Some(GroupId(0xffff_fffe)), 0xffff_fffe),
+        ] {
             assert_eq!(encode(group), number);
             assert_eq!(decode(number), group);
             assert_eq!(check_servable(GroupId(number)).is_ok(), group.is_some());

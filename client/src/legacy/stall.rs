@@ -24,6 +24,10 @@ impl Stall {
 
     /// Identifies an error by its `text`.
     pub(crate) fn decode(text: &[u8]) -> Self {
-        if text == LAGGING.as_bytes() { Self::Lagging } else { Self::NoLeader }
+        if text == LAGGING.as_bytes() {
+            Self::Lagging
+        } else {
+            Self::NoLeader
+        }
     }
 }

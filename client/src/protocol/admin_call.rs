@@ -60,7 +60,11 @@ pub(crate) enum AdminCall {
 impl AdminCall {
     /// Returns the permission that this call requires.
     pub(crate) const fn permission(&self) -> Permission {
-        if self.is_read_only() { Permission::Read } else { Permission::Administer }
+        if self.is_read_only() {
+            Permission::Read
+        } else {
+            Permission::Administer
+        }
     }
 
     /// Returns the address in this call, or an empty string.
@@ -75,7 +79,12 @@ impl AdminCall {
     pub(crate) const fn is_read_only(&self) -> bool {
         matches!(
             self,
-            Self::Status | Self::Members | Self::Groups | Self::NoopRead | Self::Health | Self::Extensions
+            Self::Status
+                | Self::Members
+                | Self::Groups
+                | Self::NoopRead
+                | Self::Health
+                | Self::Extensions
         )
     }
 }
@@ -179,11 +188,20 @@ mod tests {
         for call in [
             AdminCall::Status,
             AdminCall::Members,
-            AdminCall::AddLearner { node, address: address() },
+            AdminCall::AddLearner {
+                node,
+                address: address(),
+            },
             AdminCall::Promote { node },
-            AdminCall::Remove { node, forced: false },
+            AdminCall::Remove {
+                node,
+                forced: false,
+            },
             AdminCall::Remove { node, forced: true },
-            AdminCall::SetAddress { node, address: address() },
+            AdminCall::SetAddress {
+                node,
+                address: address(),
+            },
             AdminCall::TransferLeadership { to: None },
             AdminCall::TransferLeadership { to: Some(node) },
             AdminCall::TakeSnapshot,
@@ -192,7 +210,9 @@ mod tests {
             AdminCall::Restore,
             AdminCall::AwaitsBackup,
             AdminCall::Groups,
-            AdminCall::NoopWrite { padding: Bytes::from_static(&[0, 255]) },
+            AdminCall::NoopWrite {
+                padding: Bytes::from_static(&[0, 255]),
+            },
             AdminCall::NoopRead,
             AdminCall::Health,
             AdminCall::Extensions,
@@ -205,7 +225,10 @@ mod tests {
     #[test]
     fn decode_oversized_address_fails() {
         let address = "x".repeat(Membership::ADDRESS_BYTES_MAX + 1);
-        let call = AdminCall::SetAddress { node: NodeId(1), address };
+        let call = AdminCall::SetAddress {
+            node: NodeId(1),
+            address,
+        };
         assert!(AdminCall::take_all(encoded(&call)).is_err());
     }
 

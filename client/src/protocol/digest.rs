@@ -17,7 +17,11 @@ pub struct ReplicaDigest {
     pub digest: u128,
 }
 
-wire!(ReplicaDigest { node, index, digest });
+wire!(ReplicaDigest {
+    node,
+    index,
+    digest
+});
 
 impl ReplicaDigest {
     /// Returns the response to a request for the digest.

@@ -33,11 +33,24 @@ pub struct GroupStatus {
 impl GroupStatus {
     /// Returns the status of a group that has a log on the host but is not served.
     pub(crate) const fn unserved(group: GroupId) -> Self {
-        Self { group, role: None, leader: None, term: 0, applied: Index::ZERO, has_stopped: false }
+        Self {
+            group,
+            role: None,
+            leader: None,
+            term: 0,
+            applied: Index::ZERO,
+            has_stopped: false,
+        }
     }
 
     pub(crate) const fn of(group: GroupId, status: &Status) -> Self {
-        let Status { role, leader, generation, applied, .. } = *status;
+        let Status {
+            role,
+            leader,
+            generation,
+            applied,
+            ..
+        } = *status;
         Self {
             group,
             role: Some(role),
@@ -71,8 +84,14 @@ mod tests {
 
     fn samples() -> Vec<GroupStatus> {
         let (group, leader, applied) = (GroupId(u32::MAX - 1), Some(NodeId(3)), Index(9));
-        let served =
-            GroupStatus { group, role: Some(Role::Learner), leader, term: 4, applied, has_stopped: true };
+        let served = GroupStatus {
+            group,
+            role: Some(Role::Learner),
+            leader,
+            term: 4,
+            applied,
+            has_stopped: true,
+        };
         vec![GroupStatus::unserved(GroupId(7)), served]
     }
 

@@ -19,7 +19,9 @@ const USER_TIMEOUT: Duration = Duration::from_secs(60);
 /// listeners: a [`ClientListener`](crate::ClientListener) does this for each of its clients.
 pub fn enable_keepalive(stream: &TcpStream) {
     let socket = SockRef::from(stream);
-    let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_INTERVAL);
+    let probes = TcpKeepalive::new()
+        .with_time(PROBE_AFTER)
+        .with_interval(PROBE_INTERVAL);
     #[cfg(unix)]
     let probes = probes.with_retries(PROBES);
     // If this fails, the idle timeout `idle_max` closes the connection later.
@@ -37,7 +39,9 @@ pub(crate) fn enable_keepalive_if_tcp(stream: &ByteStream) {
 /// treat a live peer that does not read as dead.
 pub(crate) fn disable_user_timeout(stream: &ByteStream) {
     #[cfg(any(target_os = "linux", target_os = "android"))]
-    let _ = stream.as_tcp().map(|stream| SockRef::from(stream).set_tcp_user_timeout(None));
+    let _ = stream
+        .as_tcp()
+        .map(|stream| SockRef::from(stream).set_tcp_user_timeout(None));
     #[cfg(not(any(target_os = "linux", target_os = "android")))]
     let _ = stream;
 }
@@ -52,12 +56,21 @@ mod tests {
     #[tokio::test]
     async fn keepalive_detects_dead_peer_within_a_minute() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
         enable_keepalive(&stream);
         let socket = SockRef::from(&stream);
-        let probing = socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
+        let probing =
+            socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
         assert!(socket.keepalive().unwrap());
-        assert_eq!(socket.tcp_keepalive_time().unwrap() + probing, Duration::from_secs(60));
-        assert_eq!(socket.tcp_user_timeout().unwrap(), Some(Duration::from_secs(60)));
+        assert_eq!(
+            socket.tcp_keepalive_time().unwrap() + probing,
+            Duration::from_secs(60)
+        );
+        assert_eq!(
+            socket.tcp_user_timeout().unwrap(),
+            Some(Duration::from_secs(60))
+        );
     }
 }

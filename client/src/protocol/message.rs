@@ -35,6 +35,8 @@ pub enum Reply {
 /// Encodes a command, a query or a query result.
 pub(crate) fn encode(payload: &impl Payload) -> Result<Bytes, Error> {
     let mut bytes = BytesMut::new();
-    payload.encode(&mut bytes).map_err(|error| Error::Refused { reason: error.to_string() })?;
+    payload.encode(&mut bytes).map_err(|error| Error::Refused {
+        reason: error.to_string(),
+    })?;
     Ok(bytes.freeze())
 }

@@ -3,9 +3,8 @@
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, Weak};
 
-use consensus_api::internal::{lock};
 use consensus_api::TransportError;
-
+use consensus_api::internal::lock;
 
 /// The inputs of a configuration, such as certificate files.
 pub(crate) trait Sources: Clone {
@@ -33,7 +32,10 @@ impl<S: Sources> Reloadable<S> {
     pub(crate) fn new(sources: S) -> Result<Self, TransportError> {
         let loaded = sources.load()?;
         let current = Arc::new(Mutex::new((sources, loaded)));
-        Ok(Self { family: Arc::new(Mutex::new(vec![Arc::downgrade(&current)])), current })
+        Ok(Self {
+            family: Arc::new(Mutex::new(vec![Arc::downgrade(&current)])),
+            current,
+        })
     }
 
     /// Derives a new configuration in the same family, with `add` applied to its sources.
@@ -41,7 +43,10 @@ impl<S: Sources> Reloadable<S> {
         let mut sources = lock(&self.current).0.clone();
         add(&mut sources);
         let loaded = sources.load()?;
-        let Self { current: before, family } = self;
+        let Self {
+            current: before,
+            family,
+        } = self;
         drop(before); // leaves the family, unless a clone exists
         let current = Arc::new(Mutex::new((sources, loaded)));
         {
@@ -54,7 +59,10 @@ impl<S: Sources> Reloadable<S> {
 
     /// Applies `change` to the sources of the whole family and reloads them. If any source is invalid, nothing changes.
     pub(crate) fn reload(&self, change: impl Fn(&mut S)) -> Result<(), TransportError> {
-        let family: Vec<_> = lock(&self.family).iter().filter_map(Weak::upgrade).collect();
+        let family: Vec<_> = lock(&self.family)
+            .iter()
+            .filter_map(Weak::upgrade)
+            .collect();
         let renewed = family.iter().map(|entry| {
             let mut sources = lock(entry).0.clone();
             change(&mut sources);
@@ -63,7 +71,10 @@ impl<S: Sources> Reloadable<S> {
             Ok((sources, loaded))
         });
         let renewed: Vec<_> = renewed.collect::<Result<_, TransportError>>()?;
-        family.iter().zip(renewed).for_each(|(entry, renewed)| *lock(entry) = renewed);
+        family
+            .iter()
+            .zip(renewed)
+            .for_each(|(entry, renewed)| *lock(entry) = renewed);
         Ok(())
     }
 
@@ -88,7 +99,9 @@ mod tests {
 
         fn load(&self) -> Result<usize, TransportError> {
             let are_there = self.0.iter().all(|file| file.load(Ordering::Relaxed));
-            are_there.then_some(self.0.len()).ok_or_else(|| TransportError("a file is gone".to_owned()))
+            are_there
+                .then_some(self.0.len())
+                .ok_or_else(|| TransportError("a file is gone".to_owned()))
         }
 
         fn check(_: &usize) -> Result<(), TransportError> {
@@ -101,10 +114,22 @@ mod tests {
         let file = || Arc::new(AtomicBool::new(true));
         let (entry, other) = (file(), file());
         let original = Reloadable::new(Files(vec![entry])).unwrap();
-        let derived = original.clone().derive(|files| files.0.push(other.clone())).unwrap();
-        assert_eq!((original.loaded(|count| *count), derived.loaded(|count| *count)), (1, 2));
+        let derived = original
+            .clone()
+            .derive(|files| files.0.push(other.clone()))
+            .unwrap();
+        assert_eq!(
+            (
+                original.loaded(|count| *count),
+                derived.loaded(|count| *count)
+            ),
+            (1, 2)
+        );
         other.store(false, Ordering::Relaxed);
-        assert!(original.reload(|_| ()).is_err(), "a live configuration needs the deleted file");
+        assert!(
+            original.reload(|_| ()).is_err(),
+            "a live configuration needs the deleted file"
+        );
         drop(derived);
         original.reload(|_| ()).unwrap();
     }

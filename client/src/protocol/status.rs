@@ -18,18 +18,24 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use consensus_api::internal::{lock};
 use bytes::{Bytes, BytesMut};
+use consensus_api::internal::lock;
 use consensus_api::internal::{Encoding, Flag, List, Optional, Text, WithLength, ZeroIsNone};
 use consensus_api::{
-    ClusterId, ConnectionState, EngineName, PeerConnection, PeerProgress, PeerRefusal, PeerRefusalKind, Role,
-    Wire, wire,
+    ClusterId, ConnectionState, EngineName, PeerConnection, PeerProgress, PeerRefusal,
+    PeerRefusalKind, Role, Wire, wire,
 };
 use node::{PlacementStatus, Removal, Status, StoreRefusal};
 
 use crate::protocol::wire::WireError;
 
-const ROLES: [Role; 5] = [Role::Leader, Role::Follower, Role::Candidate, Role::Learner, Role::Peer];
+const ROLES: [Role; 5] = [
+    Role::Leader,
+    Role::Follower,
+    Role::Candidate,
+    Role::Learner,
+    Role::Peer,
+];
 const CONNECTION_STATES: [(ConnectionState, &str); 3] = [
     (ConnectionState::Untried, "untried"),
     (ConnectionState::Open, "open"),
@@ -161,13 +167,17 @@ struct StateName;
 
 impl Encoding<ConnectionState> for StateName {
     fn put(state: &ConnectionState, out: &mut BytesMut) {
-        let known = CONNECTION_STATES.into_iter().find(|(known, _)| known == state);
+        let known = CONNECTION_STATES
+            .into_iter()
+            .find(|(known, _)| known == state);
         put_name(known.map_or("", |(_, name)| name), out);
     }
 
     fn take(from: &mut Bytes) -> Result<ConnectionState, WireError> {
         let name = Bytes::take(from)?;
-        let known = CONNECTION_STATES.into_iter().find(|(_, known)| name == *known);
+        let known = CONNECTION_STATES
+            .into_iter()
+            .find(|(_, known)| name == *known);
         Ok(known.map_or(ConnectionState::Untried, |(state, _)| state))
     }
 }
@@ -246,7 +256,10 @@ mod tests {
     use crate::protocol::tests::hex;
 
     fn full() -> Status {
-        let refusal = PeerRefusal { kind: PeerRefusalKind::OutOfReach, reason: "no such host".into() };
+        let refusal = PeerRefusal {
+            kind: PeerRefusalKind::OutOfReach,
+            reason: "no such host".into(),
+        };
         let connection = |peer, reach, refusal| PeerConnection {
             peer: NodeId(peer),
             address: "node.example:7000".into(),
@@ -258,7 +271,10 @@ mod tests {
             node: NodeId(1),
             engine: EngineName("raft"),
             role: Role::Leader,
-            generation: Generation { round: 7, node: NodeId(1) },
+            generation: Generation {
+                round: 7,
+                node: NodeId(1),
+            },
             leader: Some(NodeId(1)),
             last: Index(12),
             commit: Index(11),
@@ -276,8 +292,15 @@ mod tests {
                 connection(2, ConnectionState::Open, None),
                 connection(3, ConnectionState::Closed, Some(refusal)),
             ],
-            refused_stores: vec![StoreRefusal { node: NodeId(3), known: StoreId(1), found: StoreId(2) }],
-            removed: Some(Removal { at: Index(8), told_by: Some(NodeId(2)) }),
+            refused_stores: vec![StoreRefusal {
+                node: NodeId(3),
+                known: StoreId(1),
+                found: StoreId(2),
+            }],
+            removed: Some(Removal {
+                at: Index(8),
+                told_by: Some(NodeId(2)),
+            }),
             notes: vec!["a warning".to_owned()],
             stopped: Some("its disk is full".into()),
         }
@@ -316,7 +339,9 @@ mod tests {
     /// A later release may add states of connections and kinds of refusals.
     #[test]
     fn status_with_unknown_state_and_refusal_kind_decodes() {
-        let digits = GOLDEN.replace("636c6f736564", "787878787878").replace("01 0c ", "01 ff ");
+        let digits = GOLDEN
+            .replace("636c6f736564", "787878787878")
+            .replace("01 0c ", "01 ff ");
         let connection = decode(hex(&digits)).unwrap().connections.remove(1);
         assert_eq!(connection.reach, ConnectionState::Untried);
         assert_eq!(connection.refusal.unwrap().kind, PeerRefusalKind::Other);
@@ -328,8 +353,14 @@ mod tests {
         let id = Some(ClusterId([7; 16]));
         let mut placement = PlacementStatus::default();
         placement.reason = Some(node::PlacementReason::Zone);
-        assert_eq!(decode_cluster_id(encode(&status, id, Some(placement))), Ok(id));
-        assert_eq!(decode_placement(encode(&status, id, Some(placement))), Ok(Some(placement)));
+        assert_eq!(
+            decode_cluster_id(encode(&status, id, Some(placement))),
+            Ok(id)
+        );
+        assert_eq!(
+            decode_placement(encode(&status, id, Some(placement))),
+            Ok(Some(placement))
+        );
         assert_eq!(decode_placement(encode(&status, id, None)), Ok(None));
         let encoded = encode(&status, None, Some(placement));
         assert_eq!(decode_cluster_id(encoded.clone()), Ok(None));

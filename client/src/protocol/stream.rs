@@ -8,7 +8,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::protocol::wire::{self, HEADER_BYTES};
 
 /// Reads a frame of at most `bytes_max` bytes and verifies its checksum. Returns the contents.
-pub(crate) async fn read_frame(reader: &mut (impl AsyncRead + Unpin), bytes_max: usize) -> Result<Bytes, ()> {
+pub(crate) async fn read_frame(
+    reader: &mut (impl AsyncRead + Unpin),
+    bytes_max: usize,
+) -> Result<Bytes, ()> {
     let mut header = [0; HEADER_BYTES];
     reader.read_exact(&mut header).await.map_err(drop)?;
     let (len, checksum) = wire::header(&header).map_err(drop)?;
@@ -22,7 +25,10 @@ pub(crate) async fn read_frame(reader: &mut (impl AsyncRead + Unpin), bytes_max:
 }
 
 /// Writes all of `bytes` and flushes, because TLS would buffer them.
-pub(crate) async fn write_flushed(writer: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -> io::Result<()> {
+pub(crate) async fn write_flushed(
+    writer: &mut (impl AsyncWrite + Unpin),
+    bytes: &[u8],
+) -> io::Result<()> {
     writer.write_all(bytes).await?;
     writer.flush().await
 }

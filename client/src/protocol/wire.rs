@@ -134,12 +134,21 @@ const REASON_BYTES_MAX: usize = 192;
 
 /// Decodes length and checksum from a frame header.
 pub(crate) fn header(bytes: &[u8]) -> Result<(usize, u32), WireError> {
-    let ([len, checksum, ..], _) = bytes.as_chunks() else { return Err(WireError("it is cut short")) };
-    Ok((u32::from_le_bytes(*len) as usize, u32::from_le_bytes(*checksum)))
+    let ([len, checksum, ..], _) = bytes.as_chunks() else {
+        return Err(WireError("it is cut short"));
+    };
+    Ok((
+        u32::from_le_bytes(*len) as usize,
+        u32::from_le_bytes(*checksum),
+    ))
 }
 
 pub(crate) fn check(contents: &[u8], checksum: u32) -> Result<(), WireError> {
-    if crc32c::crc32c(contents) == checksum { Ok(()) } else { Err(WireError("a frame's checksum is wrong")) }
+    if crc32c::crc32c(contents) == checksum {
+        Ok(())
+    } else {
+        Err(WireError("a frame's checksum is wrong"))
+    }
 }
 
 /// Returns the frame for the request `number`. `body` appends the frame's kind and its fields.
@@ -147,7 +156,10 @@ fn frame(number: u64, body: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::zeroed(HEADER_BYTES);
     number.put(&mut out);
     body(&mut out);
-    let (len, checksum) = ((out.len() - HEADER_BYTES) as u32, crc32c::crc32c(&out[HEADER_BYTES..]));
+    let (len, checksum) = (
+        (out.len() - HEADER_BYTES) as u32,
+        crc32c::crc32c(&out[HEADER_BYTES..]),
+    );
     out[..4].copy_from_slice(&len.to_le_bytes());
     out[4..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
     out.freeze()
@@ -201,7 +213,9 @@ impl Encoding<ReadLevel> for Level {
             1 => Ok(ReadLevel::Linearizable),
             2 => Ok(ReadLevel::Lease),
             3 => Ok(ReadLevel::AtLeast(Index(argument))),
-            4 => Ok(ReadLevel::Stale { max_lag: Duration::from_millis(argument) }),
+            4 => Ok(ReadLevel::Stale {
+                max_lag: Duration::from_millis(argument),
+            }),
             _ => Err(WireError("an unknown read level")),
         }
     }
@@ -263,7 +277,9 @@ pub(crate) fn encode_reply(number: u64, (leader, reply): &CallResult, reason: &s
 
 /// Decodes a reply from a frame's contents. Returns the request number, the reply, and the
 /// explanation of a missing leader, if any. Ignores further bytes.
-pub(crate) fn decode_reply(mut contents: Bytes) -> Result<(u64, CallResult, Option<String>), WireError> {
+pub(crate) fn decode_reply(
+    mut contents: Bytes,
+) -> Result<(u64, CallResult, Option<String>), WireError> {
     let from = &mut contents;
     let number = u64::take(from)?;
     if u8::take(from)? != REPLY {
@@ -272,9 +288,18 @@ pub(crate) fn decode_reply(mut contents: Bytes) -> Result<(u64, CallResult, Opti
     let leader = <Optional>::take(from)?;
     let mut reason = None;
     let reply = match u8::take(from)? {
-        OPENED => Ok(Reply::Session(Index::take(from)?, SessionAnswer::Opened(SessionId::take(from)?))),
-        ANSWERED => Ok(Reply::Session(Index::take(from)?, SessionAnswer::Answered(Rest::take(from)?))),
-        CARRIED_OUT => Ok(Reply::Session(Index::take(from)?, SessionAnswer::CarriedOut)),
+        OPENED => Ok(Reply::Session(
+            Index::take(from)?,
+            SessionAnswer::Opened(SessionId::take(from)?),
+        )),
+        ANSWERED => Ok(Reply::Session(
+            Index::take(from)?,
+            SessionAnswer::Answered(Rest::take(from)?),
+        )),
+        CARRIED_OUT => Ok(Reply::Session(
+            Index::take(from)?,
+            SessionAnswer::CarriedOut,
+        )),
         CLOSED => Ok(Reply::Session(Index::take(from)?, SessionAnswer::Closed)),
         QUERY_RESULT => Ok(Reply::Query(Rest::take(from)?)),
         ERROR => {
@@ -314,14 +339,21 @@ struct ErrorFields {
     second: u64,
 }
 
-wire!(ErrorFields { code, first, second });
+wire!(ErrorFields {
+    code,
+    first,
+    second
+});
 
 /// Appends the fields and the text of `error`.
 fn put_error(error: &Error, out: &mut BytesMut) {
     let (code, first, second, text) = match error {
-        Error::NoLeader { waited, removed } => {
-            (1, millis(*waited), removed.unwrap_or_default().0, Stall::NoLeader.encode())
-        }
+        Error::NoLeader { waited, removed } => (
+            1,
+            millis(*waited),
+            removed.unwrap_or_default().0,
+            Stall::NoLeader.encode(),
+        ),
         Error::Lagging { waited } => (1, millis(*waited), 0, Stall::Lagging.encode()),
         Error::Busy { bytes_max } => (2, *bytes_max as u64, 0, ""),
         Error::TooLarge { bytes, bytes_max } => (3, *bytes as u64, *bytes_max as u64, ""),
@@ -332,27 +364,52 @@ fn put_error(error: &Error, out: &mut BytesMut) {
         // An error that this version cannot encode is sent as `OutcomeUnknown`.
         _ => (5, 0, 0, ""),
     };
-    ErrorFields { code, first, second }.put(out);
+    ErrorFields {
+        code,
+        first,
+        second,
+    }
+    .put(out);
     out.extend_from_slice(text.as_bytes());
 }
 
 /// Decodes an error, and leaves its text in `from`.
 fn get_error(from: &mut Bytes) -> Result<Error, WireError> {
-    let ErrorFields { code, first, second } = ErrorFields::take(from)?;
+    let ErrorFields {
+        code,
+        first,
+        second,
+    } = ErrorFields::take(from)?;
     let text = || String::from_utf8_lossy(from).into_owned();
     Ok(match code {
-        1 if Stall::decode(from) == Stall::Lagging => Error::Lagging { waited: Duration::from_millis(first) },
+        1 if Stall::decode(from) == Stall::Lagging => Error::Lagging {
+            waited: Duration::from_millis(first),
+        },
         1 => Error::NoLeader {
             waited: Duration::from_millis(first),
             removed: (second > 0).then_some(Index(second)),
         },
-        2 => Error::Busy { bytes_max: first as usize },
-        3 => Error::TooLarge { bytes: first as usize, bytes_max: second as usize },
+        2 => Error::Busy {
+            bytes_max: first as usize,
+        },
+        3 => Error::TooLarge {
+            bytes: first as usize,
+            bytes_max: second as usize,
+        },
         4 => Error::Refused { reason: text() },
         6 => Error::StorageFull,
-        7 => Error::Stopped { cause: text().into() },
-        8 => Error::SessionExpired { session: SessionId { index: Index(first), offset: second as u32 } },
-        _ => Error::OutcomeUnknown { reason: UNKNOWN_ON_MEMBER },
+        7 => Error::Stopped {
+            cause: text().into(),
+        },
+        8 => Error::SessionExpired {
+            session: SessionId {
+                index: Index(first),
+                offset: second as u32,
+            },
+        },
+        _ => Error::OutcomeUnknown {
+            reason: UNKNOWN_ON_MEMBER,
+        },
     })
 }
 
@@ -370,23 +427,44 @@ mod tests {
     use super::*;
 
     fn samples() -> Vec<Result<Reply, Error>> {
-        let session = SessionId { index: Index(7), offset: 3 };
+        let session = SessionId {
+            index: Index(7),
+            offset: 3,
+        };
         let (index, text) = (Index(9), || "why".to_owned());
         vec![
             Ok(Reply::Session(index, SessionAnswer::Opened(session))),
-            Ok(Reply::Session(index, SessionAnswer::Answered(Bytes::from_static(b"so much")))),
+            Ok(Reply::Session(
+                index,
+                SessionAnswer::Answered(Bytes::from_static(b"so much")),
+            )),
             Ok(Reply::Session(index, SessionAnswer::CarriedOut)),
             Ok(Reply::Session(index, SessionAnswer::Closed)),
             Ok(Reply::Query(Bytes::new())),
-            Err(Error::NoLeader { waited: Duration::from_millis(5), removed: None }),
-            Err(Error::NoLeader { waited: Duration::ZERO, removed: Some(index) }),
-            Err(Error::Lagging { waited: Duration::from_millis(5) }),
+            Err(Error::NoLeader {
+                waited: Duration::from_millis(5),
+                removed: None,
+            }),
+            Err(Error::NoLeader {
+                waited: Duration::ZERO,
+                removed: Some(index),
+            }),
+            Err(Error::Lagging {
+                waited: Duration::from_millis(5),
+            }),
             Err(Error::Busy { bytes_max: 6 }),
-            Err(Error::TooLarge { bytes: 2, bytes_max: 1 }),
+            Err(Error::TooLarge {
+                bytes: 2,
+                bytes_max: 1,
+            }),
             Err(Error::Refused { reason: text() }),
-            Err(Error::OutcomeUnknown { reason: UNKNOWN_ON_MEMBER }),
+            Err(Error::OutcomeUnknown {
+                reason: UNKNOWN_ON_MEMBER,
+            }),
             Err(Error::StorageFull),
-            Err(Error::Stopped { cause: text().into() }),
+            Err(Error::Stopped {
+                cause: text().into(),
+            }),
             Err(Error::SessionExpired { session }),
         ]
     }
@@ -411,13 +489,33 @@ mod tests {
 
     #[test]
     fn request_round_trips() {
-        let session = SessionId { index: Index(7), offset: 3 };
-        let op = SessionOp::Command { session, sequence: 2, acknowledged: 1 };
-        let lag = ReadLevel::Stale { max_lag: Duration::from_millis(1500) };
-        let levels = [ReadLevel::Linearizable, ReadLevel::Lease, ReadLevel::AtLeast(Index(8)), lag];
+        let session = SessionId {
+            index: Index(7),
+            offset: 3,
+        };
+        let op = SessionOp::Command {
+            session,
+            sequence: 2,
+            acknowledged: 1,
+        };
+        let lag = ReadLevel::Stale {
+            max_lag: Duration::from_millis(1500),
+        };
+        let levels = [
+            ReadLevel::Linearizable,
+            ReadLevel::Lease,
+            ReadLevel::AtLeast(Index(8)),
+            lag,
+        ];
         let text = || Bytes::from_static(b"x");
-        let queries = levels.map(|level| Request::Query { level, query: text() });
-        for request in queries.into_iter().chain([Request::Session { op, command: text() }]) {
+        let queries = levels.map(|level| Request::Query {
+            level,
+            query: text(),
+        });
+        for request in queries.into_iter().chain([Request::Session {
+            op,
+            command: text(),
+        }]) {
             let call = Call::Request(request);
             assert_eq!(decode_call(contents(&encode_call(5, &call))), Ok((5, call)));
         }

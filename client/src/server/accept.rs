@@ -14,7 +14,9 @@ const HANDSHAKES_MIN: usize = 64;
 /// Returns the runtime on which to spawn the accept loop.
 pub(crate) fn runtime() -> io::Result<Handle> {
     Handle::try_current().map_err(|_| {
-        io::Error::other("a listener must be opened within a tokio runtime: open it from an async function")
+        io::Error::other(
+            "a listener must be opened within a tokio runtime: open it from an async function",
+        )
     })
 }
 
@@ -31,5 +33,7 @@ pub(crate) async fn accept<F: Future<Output = ()> + Send + 'static>(
         enable_keepalive_if_tcp(&stream);
         serve(stream, admission)
     };
-    AcceptLoop::new("the client port", incoming, limit).run(serve).await;
+    AcceptLoop::new("the client port", incoming, limit)
+        .run(serve)
+        .await;
 }

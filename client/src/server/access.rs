@@ -85,7 +85,10 @@ impl ClientAccess {
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(self, tls: ListenerTls) -> Self {
-        Self { tls: Some(tls), ..self }
+        Self {
+            tls: Some(tls),
+            ..self
+        }
     }
 
     /// Tells a client that lacks `permission` which credential it needs. `name` is a noun phrase, such as "the secret in the member's
@@ -106,14 +109,21 @@ impl ClientAccess {
 
     /// Returns the remedy for a port that anybody can write to.
     pub(crate) fn open_port_remedy(&self) -> String {
-        format!("set {}", self.secret_option.as_deref().unwrap_or("one with `ClientAccess`"))
+        format!(
+            "set {}",
+            self.secret_option
+                .as_deref()
+                .unwrap_or("one with `ClientAccess`")
+        )
     }
 
     /// Returns the reason for refusing a call that needs `required` to a client that has only `granted`.
     pub(crate) fn denial(&self, granted: Permission, required: Permission) -> String {
         let name = self.credential_names.get(&required);
-        let name =
-            name.map_or("a secret or certificate to which the member grants that permission", String::as_str);
+        let name = name.map_or(
+            "a secret or certificate to which the member grants that permission",
+            String::as_str,
+        );
         format!("this client may {granted}, not {required}; give it {name}")
     }
 
@@ -123,7 +133,10 @@ impl ClientAccess {
     }
 
     /// Adds the certificates in use to a health check.
-    #[cfg_attr(not(feature = "tls"), allow(clippy::unused_self, reason = "with TLS there is more to do"))]
+    #[cfg_attr(
+        not(feature = "tls"),
+        allow(clippy::unused_self, reason = "with TLS there is more to do")
+    )]
     pub(crate) fn check_health(&self, findings: &mut Findings) {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -144,12 +157,16 @@ impl ClientAccess {
             self.secrets.is_empty() && !self.tls.as_ref().is_some_and(ListenerTls::admits);
         #[cfg(not(feature = "tls"))]
         let has_no_credentials = self.secrets.is_empty();
-        self.anonymous.or_else(|| has_no_credentials.then_some(Permission::Write))
+        self.anonymous
+            .or_else(|| has_no_credentials.then_some(Permission::Write))
     }
 
     /// Runs the TLS handshake on an accepted connection, if TLS is configured. A plaintext connection is returned unchanged, so that the
     /// protocol handshake can refuse the client with a reason.
-    #[cfg_attr(not(feature = "tls"), allow(clippy::unused_async, reason = "with TLS there is more to do"))]
+    #[cfg_attr(
+        not(feature = "tls"),
+        allow(clippy::unused_async, reason = "with TLS there is more to do")
+    )]
     pub(crate) async fn secure(&self, stream: ByteStream) -> io::Result<Socket<ByteStream>> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
@@ -159,20 +176,27 @@ impl ClientAccess {
             }
             let from = stream.remote_addr();
             let accepted = tls.handshake(stream).await;
-            return accepted.map(Socket::Tls).inspect_err(|error| self.refusals.record_tls(from, error));
+            return accepted
+                .map(Socket::Tls)
+                .inspect_err(|error| self.refusals.record_tls(from, error));
         }
         Ok(Socket::Plain(stream))
     }
 
     /// Returns the permission that the client has without a secret, or the reason for refusing the client.
-    #[cfg_attr(not(feature = "tls"), allow(clippy::unnecessary_wraps, reason = "TLS may be demanded"))]
+    #[cfg_attr(
+        not(feature = "tls"),
+        allow(clippy::unnecessary_wraps, reason = "TLS may be demanded")
+    )]
     pub(crate) fn without_secret(
         &self,
         socket: &Socket<ByteStream>,
     ) -> Result<Option<Permission>, &'static str> {
         #[cfg(feature = "tls")]
         if let Some(tls) = &self.tls {
-            let Socket::Tls(stream) = socket else { return Err(DEMANDS_TLS) };
+            let Socket::Tls(stream) = socket else {
+                return Err(DEMANDS_TLS);
+            };
             return Ok(tls.permission(stream).max(self.anonymous_permission()));
         }
         let _ = socket;
@@ -180,9 +204,16 @@ impl ClientAccess {
     }
 
     /// Verifies a client's proof. Returns the highest permission of the matching secrets, and the key for the server's own proof.
-    pub(crate) fn proven(&self, proof: &[u8], hello: &[u8], challenge: &[u8]) -> Option<(Permission, Key)> {
+    pub(crate) fn proven(
+        &self,
+        proof: &[u8],
+        hello: &[u8],
+        challenge: &[u8],
+    ) -> Option<(Permission, Key)> {
         let proven = self.secrets.iter().filter_map(|(permission, secret)| {
-            secret.verify(proof, hello, challenge).map(|key| (*permission, key))
+            secret
+                .verify(proof, hello, challenge)
+                .map(|key| (*permission, key))
         });
         proven.max_by_key(|(permission, _)| *permission)
     }
@@ -194,22 +225,42 @@ mod tests {
 
     #[test]
     fn open_port_remedy_names_option_of_program() {
-        assert_eq!(ClientAccess::default().open_port_remedy(), "set one with `ClientAccess`");
-        assert_eq!(ClientAccess::default().secret_option("--secret").open_port_remedy(), "set --secret");
+        assert_eq!(
+            ClientAccess::default().open_port_remedy(),
+            "set one with `ClientAccess`"
+        );
+        assert_eq!(
+            ClientAccess::default()
+                .secret_option("--secret")
+                .open_port_remedy(),
+            "set --secret"
+        );
     }
 
     #[test]
     fn first_secret_disables_anonymous_access() {
         let open = ClientAccess::default();
         assert_eq!(
-            (open.anonymous_permission(), open.is_open_to(Permission::Write)),
+            (
+                open.anonymous_permission(),
+                open.is_open_to(Permission::Write)
+            ),
             (Some(Permission::Write), true)
         );
         let closed = open.secret(Permission::Read, Secret::new([1; 32]).unwrap());
-        assert_eq!((closed.anonymous_permission(), closed.is_open_to(Permission::Write)), (None, false));
+        assert_eq!(
+            (
+                closed.anonymous_permission(),
+                closed.is_open_to(Permission::Write)
+            ),
+            (None, false)
+        );
         let readable = closed.anonymous(Permission::Read);
         assert_eq!(
-            (readable.anonymous_permission(), readable.is_open_to(Permission::Write)),
+            (
+                readable.anonymous_permission(),
+                readable.is_open_to(Permission::Write)
+            ),
             (Some(Permission::Read), false)
         );
     }

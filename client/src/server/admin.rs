@@ -20,10 +20,10 @@ use crate::server::connection::Caller;
 /// Maximum number of queued chunks per backup.
 const CHUNKS_MAX: usize = 4;
 
-const ALREADY_RUNNING: &str =
-    "this node runs already, and a restore bootstraps a new cluster; name a node that waits for a backup";
+const ALREADY_RUNNING: &str = "this node runs already, and a restore bootstraps a new cluster; name a node that waits for a backup";
 
-const NAMES_A_GROUP: &str = "groups and extensions are listed only on a connection that names no group";
+const NAMES_A_GROUP: &str =
+    "groups and extensions are listed only on a connection that names no group";
 
 /// A type-erased [`Host`].
 pub(crate) trait AnyHost: Send + Sync {
@@ -48,14 +48,17 @@ fn status_with_connections(node: &AnyNode, host: Option<&dyn AnyHost>) -> Status
     let mut status = node.status();
     if let Some(host) = host.filter(|_| status.connections.is_empty()) {
         status.connections = host.connections();
-        status.connections.retain(|connection| status.membership.contains(connection.peer));
+        status
+            .connections
+            .retain(|connection| status.membership.contains(connection.peer));
     }
     status
 }
 
 /// Returns the node's explanation of a missing leader, if `reply` is that error.
 pub(crate) fn no_leader_reason<T>(node: &AnyNode, reply: &Result<T, Error>) -> Option<String> {
-    matches!(reply, Err(Error::NoLeader { removed: None, .. })).then(|| node.status().why_no_leader())?
+    matches!(reply, Err(Error::NoLeader { removed: None, .. }))
+        .then(|| node.status().why_no_leader())?
 }
 
 /// Executes an admin call on `node`, which forwards to the leader if necessary. Returns the encoded result.
@@ -68,28 +71,50 @@ pub(crate) async fn execute_admin_call(
     match call {
         AdminCall::Status => {
             let status = status_with_connections(node, host);
-            return Ok(status::encode(&status, node.cluster_id(), node.leader_placement()));
+            return Ok(status::encode(
+                &status,
+                node.cluster_id(),
+                node.leader_placement(),
+            ));
         }
         AdminCall::Health => return Ok(node.health().await.encode().into()),
         AdminCall::Members => return Ok(node.members().await?.encode()),
         AdminCall::TakeSnapshot => {
-            return Ok(Bytes::copy_from_slice(&node.take_snapshot().await?.0.to_le_bytes()));
+            return Ok(Bytes::copy_from_slice(
+                &node.take_snapshot().await?.0.to_le_bytes(),
+            ));
         }
         AdminCall::Digest { marker } => {
             return send_digest(node, marker, caller.number, caller.replies).await;
         }
         AdminCall::AwaitsBackup => return Ok(Bytes::from_static(&[0])),
         AdminCall::Groups | AdminCall::Extensions => {
-            return Err(Error::Refused { reason: NAMES_A_GROUP.to_owned() });
+            return Err(Error::Refused {
+                reason: NAMES_A_GROUP.to_owned(),
+            });
         }
         AdminCall::Backup { .. } | AdminCall::Restore => {
-            return Err(Error::Refused { reason: ALREADY_RUNNING.to_owned() });
+            return Err(Error::Refused {
+                reason: ALREADY_RUNNING.to_owned(),
+            });
         }
-        AdminCall::AddLearner { node: other, address } => node.add_learner(other, address).await,
+        AdminCall::AddLearner {
+            node: other,
+            address,
+        } => node.add_learner(other, address).await,
         AdminCall::Promote { node: other } => node.promote(other).await,
-        AdminCall::Remove { node: other, forced: false } => node.remove(other).await,
-        AdminCall::Remove { node: other, forced: true } => node.force_remove(other).await,
-        AdminCall::SetAddress { node: other, address } => node.set_address(other, address).await,
+        AdminCall::Remove {
+            node: other,
+            forced: false,
+        } => node.remove(other).await,
+        AdminCall::Remove {
+            node: other,
+            forced: true,
+        } => node.force_remove(other).await,
+        AdminCall::SetAddress {
+            node: other,
+            address,
+        } => node.set_address(other, address).await,
         AdminCall::TransferLeadership { to } => node.transfer_leadership(to).await,
         AdminCall::NoopWrite { padding } => node.propose_noop(padding).await,
         AdminCall::NoopRead => node.read_erased(ReadLevel::Linearizable, |_| ()).await,
@@ -105,8 +130,17 @@ pub(crate) async fn send_backup(
     replies: &mpsc::Sender<Outgoing>,
 ) -> Result<(), Error> {
     let (to, from) = duplex(CHUNK_BYTES_MAX);
-    let backup = async { if is_local { node.backup_local(to).await } else { node.backup(to).await } };
-    join(backup, send_chunks(from, number, replies)).await.0.map(drop)
+    let backup = async {
+        if is_local {
+            node.backup_local(to).await
+        } else {
+            node.backup(to).await
+        }
+    };
+    join(backup, send_chunks(from, number, replies))
+        .await
+        .0
+        .map(drop)
 }
 
 /// Returns the encoded digest of the state at `marker`. Sends a chunk once the node expects the marker, and heartbeats from then on.
@@ -122,23 +156,41 @@ async fn send_digest(
         // The client may have disconnected.
         let _ = to.write_all(&[1]).await;
         let (index, digest) = digest.await?;
-        Ok(ReplicaDigest { node: node.id(), index, digest }.encode())
+        Ok(ReplicaDigest {
+            node: node.id(),
+            index,
+            digest,
+        }
+        .encode())
     };
     join(digest, send_chunks(from, number, replies)).await.0
 }
 
 /// Queues the bytes of `from` as chunks, and an empty chunk whenever `HEARTBEAT_INTERVAL` passes without data.
-pub(crate) async fn send_chunks(mut from: DuplexStream, number: u64, replies: &mpsc::Sender<Outgoing>) {
-    let (slots, mut chunk) = (Arc::new(Semaphore::new(CHUNKS_MAX)), vec![0; CHUNK_BYTES_MAX]);
+pub(crate) async fn send_chunks(
+    mut from: DuplexStream,
+    number: u64,
+    replies: &mpsc::Sender<Outgoing>,
+) {
+    let (slots, mut chunk) = (
+        Arc::new(Semaphore::new(CHUNKS_MAX)),
+        vec![0; CHUNK_BYTES_MAX],
+    );
     loop {
         let len = match timeout(HEARTBEAT_INTERVAL, from.read(&mut chunk)).await {
             Ok(Ok(len @ 1..)) => len,
             Ok(_) => break,
             Err(_) => 0,
         };
-        let Ok(slot) = slots.clone().acquire_owned().await else { break };
+        let Ok(slot) = slots.clone().acquire_owned().await else {
+            break;
+        };
         let frame = wire::encode_chunk(number, &chunk[..len]);
-        if replies.send((frame, Reservation::Chunk(slot))).await.is_err() {
+        if replies
+            .send((frame, Reservation::Chunk(slot)))
+            .await
+            .is_err()
+        {
             break;
         }
     }

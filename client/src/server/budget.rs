@@ -24,15 +24,26 @@ pub(crate) type RequestPermit = OwnedSemaphorePermit;
 
 impl RequestBudget {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        let half_bytes = u32::try_from((bytes_max / 2).clamp(1, Semaphore::MAX_PERMITS)).unwrap_or(u32::MAX);
+        let half_bytes =
+            u32::try_from((bytes_max / 2).clamp(1, Semaphore::MAX_PERMITS)).unwrap_or(u32::MAX);
         let half = || Arc::new(Semaphore::new(half_bytes as usize));
-        Self { half_bytes, small: half(), large: half() }
+        Self {
+            half_bytes,
+            small: half(),
+            large: half(),
+        }
     }
 
     /// Reserves `bytes`, waiting for capacity. A request larger than its half of the budget reserves the whole half.
     pub(crate) async fn reserve(&self, bytes: usize) -> Option<RequestPermit> {
-        let half = if bytes <= SMALL_BYTES_MAX { &self.small } else { &self.large };
-        let bytes = u32::try_from(bytes + OVERHEAD_BYTES).unwrap_or(u32::MAX).min(self.half_bytes);
+        let half = if bytes <= SMALL_BYTES_MAX {
+            &self.small
+        } else {
+            &self.large
+        };
+        let bytes = u32::try_from(bytes + OVERHEAD_BYTES)
+            .unwrap_or(u32::MAX)
+            .min(self.half_bytes);
         half.clone().acquire_many_owned(bytes).await.ok()
     }
 }
@@ -54,16 +65,30 @@ pub(crate) struct ResponsePermit {
 
 impl ResponseBudget {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, small: Arc::default(), large: Arc::default() }
+        Self {
+            bytes_max,
+            small: Arc::default(),
+            large: Arc::default(),
+        }
     }
 
     /// Reserves `bytes`, unless that half of the budget is exhausted. The last reservation may exceed the limit, because a steady stream of
     /// responses would otherwise starve the largest responses.
     pub(crate) fn reserve(&self, bytes: usize) -> Option<ResponsePermit> {
-        let waiting_bytes = if bytes <= SMALL_BYTES_MAX { &self.small } else { &self.large }.clone();
+        let waiting_bytes = if bytes <= SMALL_BYTES_MAX {
+            &self.small
+        } else {
+            &self.large
+        }
+        .clone();
         let add_bytes = |waiting| (waiting <= self.bytes_max / 2).then_some(waiting + bytes);
-        waiting_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_bytes).ok()?;
-        Some(ResponsePermit { bytes, waiting_bytes })
+        waiting_bytes
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_bytes)
+            .ok()?;
+        Some(ResponsePermit {
+            bytes,
+            waiting_bytes,
+        })
     }
 }
 

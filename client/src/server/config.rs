@@ -58,7 +58,9 @@ mod tests {
     #[test]
     fn alternative_setters_set_their_fields() {
         let [idle, io] = [1, 2].map(Duration::from_secs);
-        let config = ClientListenerConfig::default().idle_timeout(idle).io_timeout(io);
+        let config = ClientListenerConfig::default()
+            .idle_timeout(idle)
+            .io_timeout(io);
         assert_eq!((config.idle_max, config.frame_max), (idle, io));
     }
 }

@@ -25,7 +25,8 @@ use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{self, Call, CallResult, HEADER_BYTES};
 use crate::query::READ_PANICKED;
 use crate::server::budget::{
-    Outgoing, RequestBudget, RequestPermit, Reservation, ResponseBudget, ResponsePermit, SMALL_BYTES_MAX,
+    Outgoing, RequestBudget, RequestPermit, Reservation, ResponseBudget, ResponsePermit,
+    SMALL_BYTES_MAX,
 };
 use crate::server::config::ClientListenerConfig;
 
@@ -41,7 +42,12 @@ pub(crate) struct Limits {
 impl Limits {
     pub(crate) fn new(node: NodeId, config: ClientListenerConfig) -> Self {
         let requests = RequestBudget::new(config.bytes_max);
-        Self { node, requests, responses: ResponseBudget::new(config.answers_bytes_max), config }
+        Self {
+            node,
+            requests,
+            responses: ResponseBudget::new(config.answers_bytes_max),
+            config,
+        }
     }
 }
 
@@ -100,7 +106,8 @@ impl<H: Handler> Service for H {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (reader, writer) = socket.into_split();
-            let (replies, queue) = mpsc::channel(limits.config.requests_max.clamp(1, Semaphore::MAX_PERMITS));
+            let (replies, queue) =
+                mpsc::channel(limits.config.requests_max.clamp(1, Semaphore::MAX_PERMITS));
             tokio::select! {
                 () = read_requests(reader, &self, &limits, permission, replies) => {}
                 () = write(writer, queue, &limits.config) => {}
@@ -123,25 +130,61 @@ async fn read_requests(
         while in_flight.len() >= limits.config.requests_max.max(1) {
             in_flight.join_next().await;
         }
-        let frame = next_frame(&mut reader, limits, handler.frame_bytes_max(), &mut in_flight).await;
-        let Some((contents, permit)) = frame else { break };
-        let Ok((number, call)) = wire::decode_call(contents) else { break };
+        let frame = next_frame(
+            &mut reader,
+            limits,
+            handler.frame_bytes_max(),
+            &mut in_flight,
+        )
+        .await;
+        let Some((contents, permit)) = frame else {
+            break;
+        };
+        let Ok((number, call)) = wire::decode_call(contents) else {
+            break;
+        };
         let (handler, limits, replies) = (handler.clone(), limits.clone(), replies.clone());
         in_flight.spawn(async move {
             let is_read_only = call.permission() == Some(Permission::Read);
             let serving = async {
-                let Handled { result, is_read_only, reserved, no_leader_reason } =
-                    handler.handle(call, Caller { number, permission, replies: &replies }).await;
+                let Handled {
+                    result,
+                    is_read_only,
+                    reserved,
+                    no_leader_reason,
+                } = handler
+                    .handle(
+                        call,
+                        Caller {
+                            number,
+                            permission,
+                            replies: &replies,
+                        },
+                    )
+                    .await;
                 // Released now, because a client that does not read must not delay the requests of others.
                 drop(permit);
                 let reason = no_leader_reason.unwrap_or_default();
-                outgoing(number, is_read_only, result, reserved, &reason, &limits.responses)
+                outgoing(
+                    number,
+                    is_read_only,
+                    result,
+                    reserved,
+                    &reason,
+                    &limits.responses,
+                )
             };
             // Application code runs in here, such as the query decoder.
-            let reply = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|panic| {
-                log_panic(&format!("a client's request to node {}", limits.node), &*panic);
-                after_panic(number, is_read_only)
-            });
+            let reply = AssertUnwindSafe(serving)
+                .catch_unwind()
+                .await
+                .unwrap_or_else(|panic| {
+                    log_panic(
+                        &format!("a client's request to node {}", limits.node),
+                        &*panic,
+                    );
+                    after_panic(number, is_read_only)
+                });
             // The client may have disconnected.
             let _ = replies.send(reply).await;
         });
@@ -151,11 +194,18 @@ async fn read_requests(
 /// Returns the reply to a request whose handler panicked. The node may have received a write before the panic.
 fn after_panic(number: u64, is_read_only: bool) -> Outgoing {
     let error = if is_read_only {
-        Error::Refused { reason: READ_PANICKED.to_owned() }
+        Error::Refused {
+            reason: READ_PANICKED.to_owned(),
+        }
     } else {
-        Error::OutcomeUnknown { reason: "the request panicked" }
+        Error::OutcomeUnknown {
+            reason: "the request panicked",
+        }
     };
-    (wire::encode_reply(number, &(None, Err(error)), ""), Reservation::Nothing)
+    (
+        wire::encode_reply(number, &(None, Err(error)), ""),
+        Reservation::Nothing,
+    )
 }
 
 /// Size in bytes up to which a reply needs no budget, because an error reply would be no smaller.
@@ -181,11 +231,16 @@ pub(crate) fn outgoing(
     }
     // A query changes nothing. A command was applied, and its session deduplicates the retry.
     let refusal = if is_read_only {
-        Error::Busy { bytes_max: responses.bytes_max }
+        Error::Busy {
+            bytes_max: responses.bytes_max,
+        }
     } else {
         Error::OutcomeUnknown { reason: NOT_READ }
     };
-    (wire::encode_reply(number, &(leader, Err(refusal)), ""), Reservation::Nothing)
+    (
+        wire::encode_reply(number, &(leader, Err(refusal)), ""),
+        Reservation::Nothing,
+    )
 }
 
 /// Reads the next request frame. Returns `None` if the connection is closed or idle, or the frame is invalid.
@@ -218,7 +273,11 @@ async fn next_frame(
     with_timeout(limits.config.frame_max, reader.read_exact(&mut contents)).await?;
     // Reserve only after the first bytes: a client that announces a large frame and sends little must not hold budget.
     let permit = limits.requests.reserve(len).await?;
-    with_timeout(limits.config.frame_max, read_rest(reader, &mut contents, len)).await?;
+    with_timeout(
+        limits.config.frame_max,
+        read_rest(reader, &mut contents, len),
+    )
+    .await?;
     wire::check(&contents, checksum).ok()?;
     Some((contents.into(), permit))
 }
@@ -238,13 +297,24 @@ async fn read_rest(reader: &mut Reader, contents: &mut Vec<u8>, len: usize) -> i
 }
 
 /// Writes queued frames until the queue closes or a write fails or times out.
-async fn write(mut writer: Writer, mut queue: mpsc::Receiver<Outgoing>, config: &ClientListenerConfig) {
+async fn write(
+    mut writer: Writer,
+    mut queue: mpsc::Receiver<Outgoing>,
+    config: &ClientListenerConfig,
+) {
     let mut is_for_backup = false;
     while let Some((frame, reservation)) = queue.recv().await {
         // A backup may go to a slow disk or network, and holds little memory meanwhile, so it gets the longer timeout.
         is_for_backup |= matches!(reservation, Reservation::Chunk(_));
-        let max = if is_for_backup { config.idle_max } else { config.frame_max };
-        if with_timeout(max, write_flushed(&mut writer, &frame)).await.is_none() {
+        let max = if is_for_backup {
+            config.idle_max
+        } else {
+            config.frame_max
+        };
+        if with_timeout(max, write_flushed(&mut writer, &frame))
+            .await
+            .is_none()
+        {
             break;
         }
     }

@@ -13,7 +13,8 @@ use crate::server::access::ClientAccess;
 use crate::server::connection::{Caller, Handled, Handler};
 
 const NAMES_NO_GROUP: &str = "the connection names an extension; name the group in the handshake";
-const UNSENDABLE: &str = "the request was executed, but its response is too large or cannot be encoded";
+const UNSENDABLE: &str =
+    "the request was executed, but its response is too large or cannot be encoded";
 
 /// A service with its own requests on a [`ClientListener`](crate::ClientListener). The listener authenticates the clients, checks the
 /// permission of each request, and applies its limits. Clients use an [`ExtensionClient`](crate::ExtensionClient).
@@ -85,19 +86,29 @@ impl<E: Extension> ExtensionService<E> {
 
     /// Decodes and authorizes a call. Returns the request and the permission that it requires, or the reason for refusing the call.
     fn admit(&self, call: Call, granted: Permission) -> Result<(E::Request, Permission), String> {
-        let Call::Extension(request) = call else { return Err(NAMES_NO_GROUP.to_owned()) };
+        let Call::Extension(request) = call else {
+            return Err(NAMES_NO_GROUP.to_owned());
+        };
         let request = E::Request::decode(request).map_err(|error| {
             let name = E::Request::EXTENSION;
-            format!("the member does not know this request to {name:?} ({error}); upgrade the member")
+            format!(
+                "the member does not know this request to {name:?} ({error}); upgrade the member"
+            )
         })?;
         let required = self.extension.permission(&request);
-        if required > granted { Err(self.access.denial(granted, required)) } else { Ok((request, required)) }
+        if required > granted {
+            Err(self.access.denial(granted, required))
+        } else {
+            Ok((request, required))
+        }
     }
 }
 
 impl<E: Extension> Handler for ExtensionService<E> {
     fn frame_bytes_max(&self) -> usize {
-        self.extension.request_bytes_max().saturating_add(OVERHEAD_BYTES)
+        self.extension
+            .request_bytes_max()
+            .saturating_add(OVERHEAD_BYTES)
     }
 
     async fn handle(&self, call: Call, caller: Caller<'_>) -> Handled {
@@ -105,11 +116,19 @@ impl<E: Extension> Handler for ExtensionService<E> {
             Ok((request, required)) => {
                 let response = self.extension.handle(request, caller.permission).await;
                 let is_read_only = required == Permission::Read;
-                (encode_response(&response, is_read_only).map(Reply::Query), is_read_only)
+                (
+                    encode_response(&response, is_read_only).map(Reply::Query),
+                    is_read_only,
+                )
             }
             Err(reason) => (Err(Error::Refused { reason }), true),
         };
-        Handled { result: (None, reply), is_read_only, reserved: None, no_leader_reason: None }
+        Handled {
+            result: (None, reply),
+            is_read_only,
+            reserved: None,
+            no_leader_reason: None,
+        }
     }
 }
 
@@ -117,7 +136,16 @@ impl<E: Extension> Handler for ExtensionService<E> {
 fn encode_response(response: &impl Payload, is_read_only: bool) -> Result<Bytes, Error> {
     let encoded = encode(response).and_then(|bytes| match bytes.len() {
         ..=RESPONSE_BYTES_MAX => Ok(bytes),
-        bytes => Err(Error::TooLarge { bytes, bytes_max: RESPONSE_BYTES_MAX }),
+        bytes => Err(Error::TooLarge {
+            bytes,
+            bytes_max: RESPONSE_BYTES_MAX,
+        }),
     });
-    encoded.map_err(|error| if is_read_only { error } else { Error::OutcomeUnknown { reason: UNSENDABLE } })
+    encoded.map_err(|error| {
+        if is_read_only {
+            error
+        } else {
+            Error::OutcomeUnknown { reason: UNSENDABLE }
+        }
+    })
 }

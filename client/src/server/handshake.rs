@@ -14,22 +14,26 @@ use crate::protocol::keepalive::disable_user_timeout;
 use crate::protocol::permission::Permission;
 use crate::protocol::stream::write_flushed;
 use crate::protocol::wire::{
-    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC, REFUSED,
-    WELCOME, nonce,
+    CHALLENGE, Destination, EXTENSION_MAGIC, GROUP_MAGIC, MAGIC, NONCE_BYTES, PROOF, PROVING_MAGIC,
+    REFUSED, WELCOME, nonce,
 };
 use crate::server::access::ClientAccess;
 
-pub(crate) const FULL: &str = "the member has reached its limit of clients; try another member, or try later";
+pub(crate) const FULL: &str =
+    "the member has reached its limit of clients; try another member, or try later";
 const ASKS_FOR_SECRET: &str = "it asks for a secret; give the client a secret that it accepts";
 #[cfg(feature = "tls")]
 const ASKS_FOR_PROOF: &str =
     "it asks for a secret or a certificate; give the client a credential that it accepts";
-const WRONG_SECRET: &str = "this member does not accept the client's secret; give both the same secret";
+const WRONG_SECRET: &str =
+    "this member does not accept the client's secret; give both the same secret";
 const UNEXPECTED_TLS: &str =
     "it uses TLS, and this port has no certificate; use TLS on both sides or on neither";
-const NO_CREDENTIAL: &str = "it has no credential; give it a secret or certificate that this member accepts";
+const NO_CREDENTIAL: &str =
+    "it has no credential; give it a secret or certificate that this member accepts";
 const CORRECT_CLUSTER: &str = "correct the name or the address";
-const OTHER_PROTOCOL: &str = "it does not use the protocol of clients; give it the address of another port";
+const OTHER_PROTOCOL: &str =
+    "it does not use the protocol of clients; give it the address of another port";
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
 
@@ -47,9 +51,18 @@ pub(crate) async fn server_handshake<P>(
     let log = |cause, reason: &str| access.log_refusal(from, cause, reason);
     let mut hello = vec![0; MAGIC.len() + 1];
     stream.read_exact(&mut hello).await?;
-    let proves = [PROVING_MAGIC, GROUP_MAGIC, EXTENSION_MAGIC].iter().any(|magic| hello.starts_with(*magic));
+    let proves = [PROVING_MAGIC, GROUP_MAGIC, EXTENSION_MAGIC]
+        .iter()
+        .any(|magic| hello.starts_with(*magic));
     if !proves && !hello.starts_with(MAGIC) {
-        log("protocol", if hello[0] == TLS_HANDSHAKE { UNEXPECTED_TLS } else { OTHER_PROTOCOL });
+        log(
+            "protocol",
+            if hello[0] == TLS_HANDSHAKE {
+                UNEXPECTED_TLS
+            } else {
+                OTHER_PROTOCOL
+            },
+        );
         return Ok(None);
     }
     let name_bytes = usize::from(hello[MAGIC.len()]);
@@ -69,9 +82,10 @@ pub(crate) async fn server_handshake<P>(
         Ok((without_secret, None))
     };
     let (permission, proof) = match admitted {
-        Ok((Some(permission), proof)) => {
-            (without_secret.map_or(permission, |other| other.max(permission)), proof)
-        }
+        Ok((Some(permission), proof)) => (
+            without_secret.map_or(permission, |other| other.max(permission)),
+            proof,
+        ),
         // Checked before the cluster name, which must not be revealed to unauthenticated clients.
         Ok((None, _)) => {
             log("anonymous", NO_CREDENTIAL);
@@ -90,15 +104,22 @@ pub(crate) async fn server_handshake<P>(
     // An admin client may omit the name.
     if requested != cluster.as_bytes() && !(proves && requested.is_empty()) {
         let requested = String::from_utf8_lossy(&requested);
-        log("cluster", &format!("it asks for the cluster {requested:?}, not {cluster:?}; {CORRECT_CLUSTER}"));
-        let reason = format!("it belongs to the cluster {cluster}, not to {requested}; {CORRECT_CLUSTER}");
+        log(
+            "cluster",
+            &format!("it asks for the cluster {requested:?}, not {cluster:?}; {CORRECT_CLUSTER}"),
+        );
+        let reason =
+            format!("it belongs to the cluster {cluster}, not to {requested}; {CORRECT_CLUSTER}");
         return refuse(stream, &reason).await;
     }
     let permit = match take_permit(destination) {
         Ok(permit) => permit,
         Err(reason) => return refuse(stream, &reason).await,
     };
-    let welcome: Vec<u8> = [WELCOME].into_iter().chain(proof.into_iter().flatten()).collect();
+    let welcome: Vec<u8> = [WELCOME]
+        .into_iter()
+        .chain(proof.into_iter().flatten())
+        .collect();
     write_flushed(stream, &welcome).await?;
     if permission == Permission::Administer {
         // An administrator may download a backup.
@@ -120,14 +141,21 @@ async fn read_more<'a>(
 }
 
 /// Reads the destination, which follows the cluster's name in `hello` if the handshake has a destination.
-async fn read_destination(stream: &mut Socket<ByteStream>, hello: &mut Vec<u8>) -> io::Result<Destination> {
+async fn read_destination(
+    stream: &mut Socket<ByteStream>,
+    hello: &mut Vec<u8>,
+) -> io::Result<Destination> {
     if hello.starts_with(GROUP_MAGIC) {
-        let number = read_more(stream, hello, size_of::<GroupId>()).await?.get_u32_le();
+        let number = read_more(stream, hello, size_of::<GroupId>())
+            .await?
+            .get_u32_le();
         Ok(no_group::decode(number).map_or(Destination::Listener, Destination::Group))
     } else if hello.starts_with(EXTENSION_MAGIC) {
         let len = read_more(stream, hello, 1).await?.get_u8();
         let name = read_more(stream, hello, len.into()).await?;
-        Ok(Destination::Extension(String::from_utf8_lossy(name).into_owned()))
+        Ok(Destination::Extension(
+            String::from_utf8_lossy(name).into_owned(),
+        ))
     } else {
         Ok(Destination::DEFAULT)
     }
@@ -156,7 +184,9 @@ async fn challenge(
     stream.read_exact(&mut proof).await?;
     let proven = access.proven(&proof, hello, &challenge);
     let server_proof = |key: Key| key.proof(Side::Called, hello, &challenge);
-    Ok(proven.map(|(permission, key)| (Some(permission), Some(server_proof(key)))).ok_or(WrongSecret))
+    Ok(proven
+        .map(|(permission, key)| (Some(permission), Some(server_proof(key))))
+        .ok_or(WrongSecret))
 }
 
 /// Sends a refusal with `reason`.
@@ -178,7 +208,9 @@ mod tests {
 
     use super::*;
     use crate::client::credentials::ClientCredentials;
-    use crate::client::handshake::{CLOSED_TO_EXTENSIONS, CLOSED_TO_GROUPS, UNPROVEN, client_handshake};
+    use crate::client::handshake::{
+        CLOSED_TO_EXTENSIONS, CLOSED_TO_GROUPS, UNPROVEN, client_handshake,
+    };
 
     fn secret(byte: u8) -> Secret {
         Secret::new([byte; 32]).unwrap()
@@ -186,8 +218,12 @@ mod tests {
 
     async fn connected() -> [Socket<ByteStream>; 2] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        [client, listener.accept().await.unwrap().0].map(ByteStream::new).map(Socket::Plain)
+        let client = TcpStream::connect(listener.local_addr().unwrap())
+            .await
+            .unwrap();
+        [client, listener.accept().await.unwrap().0]
+            .map(ByteStream::new)
+            .map(Socket::Plain)
     }
 
     /// Runs a handshake. Returns the client's result and the permission that the member grants.
@@ -197,26 +233,42 @@ mod tests {
         cluster: &str,
     ) -> (Result<(), String>, Option<Permission>) {
         let [mut client, mut member] = connected().await;
-        let client_side = client_handshake(&mut client, cluster, &Destination::DEFAULT, credentials);
-        let (outcome, admitted) =
-            join!(client_side, server_handshake(&mut member, "orchard", access, |_| Ok(())));
-        (outcome, admitted.unwrap().map(|(permission, ())| permission))
+        let client_side =
+            client_handshake(&mut client, cluster, &Destination::DEFAULT, credentials);
+        let (outcome, admitted) = join!(
+            client_side,
+            server_handshake(&mut member, "orchard", access, |_| Ok(()))
+        );
+        (
+            outcome,
+            admitted.unwrap().map(|(permission, ())| permission),
+        )
     }
 
     #[tokio::test]
     async fn secret_determines_permission() {
-        let access =
-            ClientAccess::default().secret(Permission::Write, secret(1)).secret(Permission::Read, secret(2));
+        let access = ClientAccess::default()
+            .secret(Permission::Write, secret(1))
+            .secret(Permission::Read, secret(2));
         let proving = |byte| ClientCredentials::from(secret(byte));
-        assert_eq!(run_handshake(&access, &proving(1), "orchard").await, (Ok(()), Some(Permission::Write)));
-        assert_eq!(run_handshake(&access, &proving(2), "").await, (Ok(()), Some(Permission::Read)));
+        assert_eq!(
+            run_handshake(&access, &proving(1), "orchard").await,
+            (Ok(()), Some(Permission::Write))
+        );
+        assert_eq!(
+            run_handshake(&access, &proving(2), "").await,
+            (Ok(()), Some(Permission::Read))
+        );
         assert_eq!(
             run_handshake(&access, &proving(3), "orchard").await,
             (Err(WRONG_SECRET.to_owned()), None)
         );
         let (outcome, admitted) = run_handshake(&access, &proving(1), "meadow").await;
         assert!(outcome.unwrap_err().contains("orchard, not to meadow") && admitted.is_none());
-        for without_secret in [ClientCredentials::default(), ClientCredentials::default().for_admin()] {
+        for without_secret in [
+            ClientCredentials::default(),
+            ClientCredentials::default().for_admin(),
+        ] {
             // Not even the cluster's name is revealed.
             let refused = (Err(ASKS_FOR_SECRET.to_owned()), None);
             assert_eq!(
@@ -238,7 +290,10 @@ mod tests {
         let impersonating = async {
             let mut hello = [0; 9 + 7 + NONCE_BYTES];
             member.read_exact(&mut hello).await.unwrap();
-            member.write_all(&[&[CHALLENGE][..], &[0; NONCE_BYTES]].concat()).await.unwrap();
+            member
+                .write_all(&[&[CHALLENGE][..], &[0; NONCE_BYTES]].concat())
+                .await
+                .unwrap();
             let mut proof = [0; 1 + PROOF_BYTES];
             member.read_exact(&mut proof).await.unwrap();
             // Reflect the client's own proof, which must not be valid for the member.
@@ -254,10 +309,15 @@ mod tests {
     }
 
     /// Returns a client's first message, and the client's error when the member closes the connection, as an older member would.
-    async fn hello_of(destination: Destination, credentials: ClientCredentials) -> (Vec<u8>, String) {
+    async fn hello_of(
+        destination: Destination,
+        credentials: ClientCredentials,
+    ) -> (Vec<u8>, String) {
         let [mut client, mut member] = connected().await;
         member.shutdown().await.unwrap();
-        let outcome = client_handshake(&mut client, "orchard", &destination, &credentials).await.unwrap_err();
+        let outcome = client_handshake(&mut client, "orchard", &destination, &credentials)
+            .await
+            .unwrap_err();
         drop(client);
         let mut hello = Vec::new();
         member.read_to_end(&mut hello).await.unwrap();
@@ -267,21 +327,40 @@ mod tests {
     #[tokio::test]
     async fn only_nonzero_group_uses_newest_handshake() {
         assert_eq!(
-            hello_of(Destination::DEFAULT, ClientCredentials::default()).await.0,
+            hello_of(Destination::DEFAULT, ClientCredentials::default())
+                .await
+                .0,
             b"qrclnt01\x07orchard"
         );
-        assert!(hello_of(Destination::DEFAULT, secret(1).into()).await.0.starts_with(b"qrclnt02\x07orchard"));
-        let (hello, outcome) =
-            hello_of(Destination::Group(GroupId(0x0107)), ClientCredentials::default()).await;
-        assert_eq!(&hello[..hello.len() - NONCE_BYTES], b"qrclnt03\x07orchard\x07\x01\0\0");
+        assert!(
+            hello_of(Destination::DEFAULT, secret(1).into())
+                .await
+                .0
+                .starts_with(b"qrclnt02\x07orchard")
+        );
+        let (hello, outcome) = hello_of(
+            Destination::Group(GroupId(0x0107)),
+            ClientCredentials::default(),
+        )
+        .await;
+        assert_eq!(
+            &hello[..hello.len() - NONCE_BYTES],
+            b"qrclnt03\x07orchard\x07\x01\0\0"
+        );
         assert_eq!(outcome, CLOSED_TO_GROUPS);
     }
 
     #[tokio::test]
     async fn extension_handshake_with_older_member_names_remedy() {
-        let (hello, outcome) =
-            hello_of(Destination::Extension("echo".into()), ClientCredentials::default()).await;
-        assert_eq!(&hello[..hello.len() - NONCE_BYTES], b"qrclnt04\x07orchard\x04echo");
+        let (hello, outcome) = hello_of(
+            Destination::Extension("echo".into()),
+            ClientCredentials::default(),
+        )
+        .await;
+        assert_eq!(
+            &hello[..hello.len() - NONCE_BYTES],
+            b"qrclnt04\x07orchard\x04echo"
+        );
         assert_eq!(outcome, CLOSED_TO_EXTENSIONS);
     }
 
@@ -300,15 +379,20 @@ mod tests {
                 assert_eq!(destination, group);
                 Err::<(), _>("no group 7".to_owned())
             });
-            let (outcome, _) =
-                join!(client_handshake(&mut client, "orchard", &group, &credentials), admitting);
+            let (outcome, _) = join!(
+                client_handshake(&mut client, "orchard", &group, &credentials),
+                admitting
+            );
             assert_eq!(outcome.unwrap_err(), reason);
         }
     }
 
     /// Feeds arbitrary bytes to both sides of the handshake. Returns whether the member and the client accepted them.
     fn handshake_with_noise(to_member: &[u8], to_client: &[u8]) -> [bool; 2] {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()
+            .unwrap();
         runtime.block_on(async {
             let [mut unknown_peer, mut member] = connected().await;
             unknown_peer.write_all(to_member).await.unwrap();
@@ -318,8 +402,13 @@ mod tests {
             let [mut client, mut unknown_peer] = connected().await;
             unknown_peer.write_all(to_client).await.unwrap();
             unknown_peer.shutdown().await.unwrap();
-            let outcome =
-                client_handshake(&mut client, "orchard", &Destination::DEFAULT, &secret(1).into()).await;
+            let outcome = client_handshake(
+                &mut client,
+                "orchard",
+                &Destination::DEFAULT,
+                &secret(1).into(),
+            )
+            .await;
             [matches!(admitted, Ok(Some(_))), outcome.is_ok()]
         })
     }

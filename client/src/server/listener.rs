@@ -72,7 +72,8 @@ impl ClientListenerConfig {
         address: impl ToSocketAddrs,
         node: Node<S, D>,
     ) -> io::Result<ClientListener> {
-        self.open_with_access(address, node, ClientAccess::default()).await
+        self.open_with_access(address, node, ClientAccess::default())
+            .await
     }
 
     /// Opens a client listener like [`open`](Self::open), with an access policy.
@@ -112,7 +113,12 @@ impl ClientListenerConfig {
         node: Node<S, D>,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        self.serve_node(incoming.into(), &node.erased(), query_fn(node.of_any_engine()), access)
+        self.serve_node(
+            incoming.into(),
+            &node.erased(),
+            query_fn(node.of_any_engine()),
+            access,
+        )
     }
 
     fn serve_node(
@@ -122,12 +128,22 @@ impl ClientListenerConfig {
         query: QueryFn,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        let shared =
-            Shared::new(node.cluster().clone(), node.id(), incoming.local_addr(), self, access, None)?;
+        let shared = Shared::new(
+            node.cluster().clone(),
+            node.id(),
+            incoming.local_addr(),
+            self,
+            access,
+            None,
+        )?;
         shared.serve_group(node.clone(), query);
         let accepting = shared.listen(incoming);
         let accepting = runtime()?.spawn(node.supervise("its client listener", accepting));
-        Ok(ClientListener { address: shared.address, shared, accepting })
+        Ok(ClientListener {
+            address: shared.address,
+            shared,
+            accepting,
+        })
     }
 
     /// Opens a client listener like [`open_on_host`](Self::open_on_host), for connections that the service supplies.
@@ -150,7 +166,11 @@ impl ClientListenerConfig {
             Some(Arc::new(host.clone())),
         )?;
         let accepting = shared.listen(incoming);
-        Ok(ClientListener { address: shared.address, shared, accepting: runtime()?.spawn(accepting) })
+        Ok(ClientListener {
+            address: shared.address,
+            shared,
+            accepting: runtime()?.spawn(accepting),
+        })
     }
 }
 
@@ -166,7 +186,9 @@ impl ClientListener {
     /// # Errors
     /// [`Error::Refused`] if the node belongs to another cluster or host than the listener, or to the group `u32::MAX`.
     pub fn add_group<S: Queryable, D: 'static>(&self, node: Node<S, D>) -> Result<(), Error> {
-        let Shared { cluster, node: id, .. } = &*self.shared;
+        let Shared {
+            cluster, node: id, ..
+        } = &*self.shared;
         if (node.cluster(), node.id()) != (cluster, *id) {
             let (other, other_cluster) = (node.id(), node.cluster());
             let reason = format!(
@@ -175,7 +197,8 @@ impl ClientListener {
             return Err(Error::Refused { reason });
         }
         no_group::check_servable(node.group()).map_err(|reason| Error::Refused { reason })?;
-        self.shared.serve_group(node.erased(), query_fn(node.of_any_engine()));
+        self.shared
+            .serve_group(node.erased(), query_fn(node.of_any_engine()));
         Ok(())
     }
 
@@ -195,9 +218,18 @@ impl ClientListener {
         &self,
         find: impl Fn(GroupId) -> Option<Node<S, D>> + Send + Sync + 'static,
     ) {
-        let Shared { host, access, managed, .. } = &*self.shared;
+        let Shared {
+            host,
+            access,
+            managed,
+            ..
+        } = &*self.shared;
         let find = Box::new(move |group| Some(find(group)?.erased()));
-        let groups = ManagedGroups { find, host: host.clone(), access: access.clone() };
+        let groups = ManagedGroups {
+            find,
+            host: host.clone(),
+            access: access.clone(),
+        };
         lock(managed).push(Arc::new(groups));
     }
 
@@ -227,7 +259,9 @@ impl Drop for ClientListener {
 
 impl fmt::Debug for ClientListener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ClientListener").field("address", &self.address).finish_non_exhaustive()
+        f.debug_struct("ClientListener")
+            .field("address", &self.address)
+            .finish_non_exhaustive()
     }
 }
 
@@ -240,9 +274,14 @@ impl Shared {
         access: ClientAccess,
         host: Option<Arc<dyn AnyHost>>,
     ) -> io::Result<Arc<Self>> {
-        config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        let (access, clients, limits) =
-            (Arc::new(access), Arc::default(), Arc::new(Limits::new(node, config)));
+        config
+            .check()
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let (access, clients, limits) = (
+            Arc::new(access),
+            Arc::default(),
+            Arc::new(Limits::new(node, config)),
+        );
         let (served, managed, extensions) = Default::default();
         Ok(Arc::new(Self {
             cluster,
@@ -276,8 +315,10 @@ impl Shared {
     fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
         // Connections that do not come from a TCP listener have port 0.
         let bound = (self.address.port() != 0).then(|| self.address.to_string());
-        let (address, access) =
-            (self.limits.config.advertised_address.clone().or(bound), self.access.clone());
+        let (address, access) = (
+            self.limits.config.advertised_address.clone().or(bound),
+            self.access.clone(),
+        );
         move |findings| {
             access.check_health(findings);
             if address.is_some() {
@@ -317,8 +358,14 @@ impl Shared {
     }
 
     fn group_service(&self, group: GroupId) -> Option<Arc<dyn Service>> {
-        let served = lock(&self.served).get(&group).map(|service| service.clone() as Arc<dyn Service>);
-        served.or_else(|| self.managed().into_iter().find_map(|groups| groups.service(group)))
+        let served = lock(&self.served)
+            .get(&group)
+            .map(|service| service.clone() as Arc<dyn Service>);
+        served.or_else(|| {
+            self.managed()
+                .into_iter()
+                .find_map(|groups| groups.service(group))
+        })
     }
 
     fn managed(&self) -> Vec<Arc<ManagedGroups>> {
@@ -336,7 +383,8 @@ impl Shared {
         };
         let handshake = async {
             let mut socket = self.access.secure(stream).await?;
-            let admitted = server_handshake(&mut socket, self.cluster.as_str(), &self.access, take).await?;
+            let admitted =
+                server_handshake(&mut socket, self.cluster.as_str(), &self.access, take).await?;
             io::Result::Ok(admitted.map(|admitted| (admitted, socket)))
         };
         let Ok(Ok(Some(((permission, (service, _permit)), socket)))) =
@@ -352,35 +400,56 @@ impl Shared {
 
     /// Serves a connection to the listener itself, which can only list the groups and the extensions. Every permission allows that.
     async fn serve_lists(&self, mut socket: Socket<ByteStream>) -> Option<()> {
-        let Limits { config, responses, .. } = &*self.limits;
+        let Limits {
+            config, responses, ..
+        } = &*self.limits;
         loop {
-            let contents =
-                timeout(config.idle_max, read_frame(&mut socket, OVERHEAD_BYTES)).await.ok()?.ok()?;
+            let contents = timeout(config.idle_max, read_frame(&mut socket, OVERHEAD_BYTES))
+                .await
+                .ok()?
+                .ok()?;
             let (number, call) = wire::decode_call(contents).ok()?;
             let reply = match call {
                 Call::Admin(AdminCall::Groups) => Ok(Reply::Query(groups::encode(&self.groups()))),
                 Call::Admin(AdminCall::Extensions) => {
-                    let names: Vec<String> =
-                        lock(&self.extensions).keys().map(|name| (*name).to_owned()).collect();
+                    let names: Vec<String> = lock(&self.extensions)
+                        .keys()
+                        .map(|name| (*name).to_owned())
+                        .collect();
                     encode(&names).map(Reply::Query)
                 }
-                _ => Err(Error::Refused { reason: no_group::refusal() }),
+                _ => Err(Error::Refused {
+                    reason: no_group::refusal(),
+                }),
             };
             let (frame, _share) = outgoing(number, true, (None, reply), None, "", responses);
-            timeout(config.frame_max, write_flushed(&mut socket, &frame)).await.ok()?.ok()?;
+            timeout(config.frame_max, write_flushed(&mut socket, &frame))
+                .await
+                .ok()?
+                .ok()?;
         }
     }
 
     /// Returns the status of all stored and served groups, sorted by ID.
     fn groups(&self) -> Vec<GroupStatus> {
         let managed = self.managed();
-        let stored = self.host.iter().flat_map(|host| host.groups()).map(|group| {
-            let status = managed.iter().find_map(|groups| groups.status(group));
-            (group, status.map_or(GroupStatus::unserved(group), |status| GroupStatus::of(group, &status)))
-        });
+        let stored = self
+            .host
+            .iter()
+            .flat_map(|host| host.groups())
+            .map(|group| {
+                let status = managed.iter().find_map(|groups| groups.status(group));
+                (
+                    group,
+                    status.map_or(GroupStatus::unserved(group), |status| {
+                        GroupStatus::of(group, &status)
+                    }),
+                )
+            });
         let served = lock(&self.served).clone();
-        let served =
-            served.iter().map(|(group, service)| (*group, GroupStatus::of(*group, &service.status())));
+        let served = served
+            .iter()
+            .map(|(group, service)| (*group, GroupStatus::of(*group, &service.status())));
         let mut all: BTreeMap<_, _> = stored.collect();
         all.extend(served);
         all.into_values().collect()
@@ -393,7 +462,10 @@ struct ClientPermit(Arc<AtomicUsize>);
 impl ClientPermit {
     fn take(clients: &Arc<AtomicUsize>, clients_max: usize) -> Option<Self> {
         let one_more = |clients: usize| (clients < clients_max).then_some(clients + 1);
-        clients.fetch_update(Relaxed, Relaxed, one_more).ok().map(|_| Self(clients.clone()))
+        clients
+            .fetch_update(Relaxed, Relaxed, one_more)
+            .ok()
+            .map(|_| Self(clients.clone()))
     }
 }
 

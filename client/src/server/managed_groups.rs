@@ -32,9 +32,15 @@ impl ManagedGroups {
 
     /// Returns the service for connections to `group`, if this host runs it.
     pub(crate) fn service(self: Arc<Self>, group: GroupId) -> Option<Arc<dyn Service>> {
-        let frame_bytes_max =
-            (self.find)(group)?.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES;
-        Some(Arc::new(ManagedGroup { groups: self, group, frame_bytes_max }))
+        let frame_bytes_max = (self.find)(group)?
+            .command_bytes_max()
+            .max(Membership::ADDRESS_BYTES_MAX)
+            + OVERHEAD_BYTES;
+        Some(Arc::new(ManagedGroup {
+            groups: self,
+            group,
+            frame_bytes_max,
+        }))
     }
 }
 
@@ -59,9 +65,13 @@ impl ManagedGroup {
             }
         };
         if call.permission() > granted {
-            return Err(Error::Refused { reason: self.groups.access.denial(granted, call.permission()) });
+            return Err(Error::Refused {
+                reason: self.groups.access.denial(granted, call.permission()),
+            });
         }
-        let removed = || Error::Stopped { cause: format!("this host no longer runs group {group}").into() };
+        let removed = || Error::Stopped {
+            cause: format!("this host no longer runs group {group}").into(),
+        };
         Ok((call, (self.groups.find)(group).ok_or_else(removed)?))
     }
 }
@@ -75,13 +85,19 @@ impl Handler for ManagedGroup {
         let is_read_only = call.permission() == Some(Permission::Read);
         let (result, no_leader_reason) = match self.admit(call, caller.permission) {
             Ok((call, node)) => {
-                let reply = execute_admin_call(call, &node, self.groups.host.as_deref(), caller).await;
+                let reply =
+                    execute_admin_call(call, &node, self.groups.host.as_deref(), caller).await;
                 let reason = no_leader_reason(&node, &reply);
                 ((node.known_leader(), reply.map(Reply::Query)), reason)
             }
             Err(error) => ((None, Err(error)), None),
         };
-        Handled { result, is_read_only, reserved: None, no_leader_reason }
+        Handled {
+            result,
+            is_read_only,
+            reserved: None,
+            no_leader_reason,
+        }
     }
 }
 

@@ -84,7 +84,8 @@ impl AsyncRead for BackupUpload {
     ) -> Poll<io::Result<()>> {
         let (capacity, before) = (bytes.remaining(), bytes.filled().len());
         let read = Pin::new(&mut self.from).poll_read(cx, bytes);
-        let has_ended = matches!(read, Poll::Ready(Ok(()))) && bytes.filled().len() == before && capacity > 0;
+        let has_ended =
+            matches!(read, Poll::Ready(Ok(()))) && bytes.filled().len() == before && capacity > 0;
         if has_ended && !self.is_complete.load(Acquire) {
             // Without the end marker the operator is told that the restore failed. So the restore must fail, even if no byte is missing.
             let problem = "the connection to the operator broke before the end";
@@ -109,7 +110,11 @@ impl RestoreListener {
     ///
     /// # Errors
     /// The OS error, such as an address in use; or [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name.
-    pub async fn open(address: impl ToSocketAddrs, cluster: &str, access: ClientAccess) -> io::Result<Self> {
+    pub async fn open(
+        address: impl ToSocketAddrs,
+        cluster: &str,
+        access: ClientAccess,
+    ) -> io::Result<Self> {
         Self::serve(TcpListener::bind(address).await?, cluster, access)
     }
 
@@ -117,11 +122,18 @@ impl RestoreListener {
     ///
     /// # Errors
     /// [`InvalidInput`](io::ErrorKind::InvalidInput) for an invalid cluster name; another error outside a tokio runtime.
-    pub fn serve(incoming: impl Into<Incoming>, cluster: &str, access: ClientAccess) -> io::Result<Self> {
+    pub fn serve(
+        incoming: impl Into<Incoming>,
+        cluster: &str,
+        access: ClientAccess,
+    ) -> io::Result<Self> {
         let cluster = ClusterName::new(cluster).ok_or_else(|| {
             io::Error::new(
                 io::ErrorKind::InvalidInput,
-                format!("invalid cluster name {cluster:?}: use 1 to {} bytes", ClusterName::BYTES_MAX),
+                format!(
+                    "invalid cluster name {cluster:?}: use 1 to {} bytes",
+                    ClusterName::BYTES_MAX
+                ),
             )
         })?;
         let incoming = incoming.into();
@@ -132,14 +144,23 @@ impl RestoreListener {
             );
         }
         let (upload_sender, uploads) = mpsc::channel(1);
-        let (shared, upload_lock) = (Arc::new((cluster.clone(), access)), Arc::<Mutex<()>>::default());
+        let (shared, upload_lock) = (
+            Arc::new((cluster.clone(), access)),
+            Arc::<Mutex<()>>::default(),
+        );
         let run_handshake = move |stream, admission: Admission| {
             let (shared, upload_lock, upload_sender) =
                 (shared.clone(), upload_lock.clone(), upload_sender.clone());
             async move {
-                if let Some(mut upload) = run_handshake(stream, &shared.0, &shared.1, &admission).await {
-                    let lock =
-                        with_heartbeats(upload_lock.lock_owned(), &mut upload.writer, upload.number).await;
+                if let Some(mut upload) =
+                    run_handshake(stream, &shared.0, &shared.1, &admission).await
+                {
+                    let lock = with_heartbeats(
+                        upload_lock.lock_owned(),
+                        &mut upload.writer,
+                        upload.number,
+                    )
+                    .await;
                     let _ = upload_sender.send((upload, lock)).await;
                 }
             }
@@ -170,9 +191,16 @@ impl RestoreListener {
         machine: impl Fn() -> S,
     ) -> S {
         let members = members.into_iter().map(Into::into).collect();
-        let (new, node) = (NewCluster { name: self.cluster.to_string(), members }, node.into());
-        let restore =
-            async |backup| restore_backup::<E, _>(old, backup, &new, (node, open_log()?), machine()).await;
+        let (new, node) = (
+            NewCluster {
+                name: self.cluster.to_string(),
+                members,
+            },
+            node.into(),
+        );
+        let restore = async |backup| {
+            restore_backup::<E, _>(old, backup, &new, (node, open_log()?), machine()).await
+        };
         self.restore(restore).await
     }
 
@@ -192,10 +220,20 @@ impl RestoreListener {
             }
             let (to, from) = duplex(CHUNK_BYTES_MAX);
             let is_complete = Arc::<AtomicBool>::default();
-            let backup = BackupUpload { from, is_complete: is_complete.clone() };
+            let backup = BackupUpload {
+                from,
+                is_complete: is_complete.clone(),
+            };
             let restored = {
-                let Upload { number, reader, writer } = &mut upload;
-                let (restoring, receiving) = (pin!(restore(backup)), pin!(receive(reader, to, &is_complete)));
+                let Upload {
+                    number,
+                    reader,
+                    writer,
+                } = &mut upload;
+                let (restoring, receiving) = (
+                    pin!(restore(backup)),
+                    pin!(receive(reader, to, &is_complete)),
+                );
                 let restoring = async {
                     match select(restoring, receiving).await {
                         Either::Left((restored, _)) => restored,
@@ -214,7 +252,11 @@ impl RestoreListener {
                 }
                 Err(error) => {
                     tracing::warn!("a backup was refused: {error}");
-                    upload.end(Err(Error::Refused { reason: error.to_string() })).await;
+                    upload
+                        .end(Err(Error::Refused {
+                            reason: error.to_string(),
+                        }))
+                        .await;
                 }
             }
         }
@@ -237,20 +279,36 @@ async fn run_handshake(
     let handshake = async {
         let mut socket = access.secure(stream).await.ok()?;
         let only_group_zero = |destination| {
-            if destination == Destination::DEFAULT { Ok(()) } else { Err(AWAITING_BACKUP.to_owned()) }
+            if destination == Destination::DEFAULT {
+                Ok(())
+            } else {
+                Err(AWAITING_BACKUP.to_owned())
+            }
         };
         let (permission, ()) =
-            server_handshake(&mut socket, cluster.as_str(), access, only_group_zero).await.ok()??;
+            server_handshake(&mut socket, cluster.as_str(), access, only_group_zero)
+                .await
+                .ok()??;
         Some((permission, socket))
     };
     let (permission, socket) = timeout(IO_TIMEOUT, handshake).await.ok()??;
     let (mut reader, writer) = socket.into_split();
-    let first = timeout(IO_TIMEOUT, read_frame(&mut reader, CHUNK_BYTES_MAX + OVERHEAD_BYTES)).await;
+    let first = timeout(
+        IO_TIMEOUT,
+        read_frame(&mut reader, CHUNK_BYTES_MAX + OVERHEAD_BYTES),
+    )
+    .await;
     let (number, call) = wire::decode_call(first.ok()?.ok()?).ok()?;
-    let upload = Upload { number, reader, writer };
+    let upload = Upload {
+        number,
+        reader,
+        writer,
+    };
     let refused = |reason| Err(Error::Refused { reason });
     let reply = match call {
-        Call::Admin(AdminCall::Restore | AdminCall::AwaitsBackup) if permission < Permission::Administer => {
+        Call::Admin(AdminCall::Restore | AdminCall::AwaitsBackup)
+            if permission < Permission::Administer =>
+        {
             refused(access.denial(permission, Permission::Administer))
         }
         Call::Admin(AdminCall::Restore) => {
@@ -269,7 +327,10 @@ impl Upload {
     async fn reply(&mut self, outcome: Result<Bytes, Error>) -> bool {
         let call_result = (None, outcome.map(Reply::Query));
         let frame = wire::encode_reply(self.number, &call_result, "");
-        matches!(timeout(IO_TIMEOUT, write_flushed(&mut self.writer, &frame)).await, Ok(Ok(())))
+        matches!(
+            timeout(IO_TIMEOUT, write_flushed(&mut self.writer, &frame)).await,
+            Ok(Ok(()))
+        )
     }
 
     /// Sends the final reply, and waits until the client closes the connection. Closing first with unread bytes could discard the reply.
@@ -283,7 +344,11 @@ impl Upload {
 /// Copies chunks to `to` until the empty chunk that marks the end, or until the connection ends.
 async fn receive(reader: &mut Reader, mut to: DuplexStream, is_complete: &AtomicBool) {
     loop {
-        let next = timeout(IDLE_TIMEOUT, read_frame(reader, CHUNK_BYTES_MAX + OVERHEAD_BYTES)).await;
+        let next = timeout(
+            IDLE_TIMEOUT,
+            read_frame(reader, CHUNK_BYTES_MAX + OVERHEAD_BYTES),
+        )
+        .await;
         let Ok(Ok(contents)) = next else { return };
         match wire::decode_chunk(&contents) {
             Some(chunk) if chunk.is_empty() => return is_complete.store(true, Release),
@@ -301,6 +366,10 @@ async fn with_heartbeats<T>(work: impl Future<Output = T>, writer: &mut Writer, 
             return done;
         }
         // Sending the reply will detect a closed connection.
-        let _ = timeout(IO_TIMEOUT, write_flushed(writer, &wire::encode_chunk(number, &[]))).await;
+        let _ = timeout(
+            IO_TIMEOUT,
+            write_flushed(writer, &wire::encode_chunk(number, &[])),
+        )
+        .await;
     }
 }

@@ -19,7 +19,8 @@ use crate::server::admin::{AnyHost, execute_admin_call, no_leader_reason, send_b
 use crate::server::budget::{ResponseBudget, ResponsePermit};
 use crate::server::connection::{Caller, Handled, Handler, Limits, NOT_READ, UNCOUNTED_BYTES_MAX};
 
-const NAMES_NO_EXTENSION: &str = "the connection names a group; name the extension in the handshake";
+const NAMES_NO_EXTENSION: &str =
+    "the connection names a group; name the extension in the handshake";
 
 /// The encoded answer to a query, with its share of the budget for responses.
 type Answered = Result<(Bytes, Option<ResponsePermit>), Error>;
@@ -32,9 +33,12 @@ pub(crate) type QueryFn =
 pub(crate) fn query_fn<S: Queryable>(node: Node<S>) -> QueryFn {
     Box::new(move |level, query, responses| {
         let node = node.clone();
-        Box::pin(
-            async move { run_query(&node, level, query, move |answer| reserve(answer, &responses)).await },
-        )
+        Box::pin(async move {
+            run_query(&node, level, query, move |answer| {
+                reserve(answer, &responses)
+            })
+            .await
+        })
     })
 }
 
@@ -61,7 +65,8 @@ impl GroupService {
         access: Arc<ClientAccess>,
         report: impl Fn(&mut Findings) + Send + Sync + 'static,
     ) -> Self {
-        let frame_bytes_max = node.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES;
+        let frame_bytes_max =
+            node.command_bytes_max().max(Membership::ADDRESS_BYTES_MAX) + OVERHEAD_BYTES;
         let is_closed = watch::Sender::new(false);
         Self {
             _health_check: node.add_health_check(report),
@@ -93,11 +98,20 @@ impl Handler for GroupService {
     async fn handle(&self, call: Call, caller: Caller<'_>) -> Handled {
         let is_read_only = call.permission() == Some(Permission::Read);
         let (result, reserved) = handle_call(self, call, caller).await;
-        Handled { no_leader_reason: no_leader_reason(&self.node, &result.1), result, is_read_only, reserved }
+        Handled {
+            no_leader_reason: no_leader_reason(&self.node, &result.1),
+            result,
+            is_read_only,
+            reserved,
+        }
     }
 
     async fn closed(&self) {
-        let _ = self.is_closed.subscribe().wait_for(|is_closed| *is_closed).await;
+        let _ = self
+            .is_closed
+            .subscribe()
+            .wait_for(|is_closed| *is_closed)
+            .await;
     }
 }
 
@@ -105,13 +119,17 @@ impl Handler for GroupService {
 async fn handle_call(
     server: &GroupService,
     call: Call,
-    Caller { number, permission, replies }: Caller<'_>,
+    Caller {
+        number,
+        permission,
+        replies,
+    }: Caller<'_>,
 ) -> (CallResult, Option<ResponsePermit>) {
     let (required_permission, mut reserved) = (call.permission().unwrap_or(Permission::Read), None);
     let reply = match call {
-        _ if required_permission > permission => {
-            Err(Error::Refused { reason: server.access.denial(permission, required_permission) })
-        }
+        _ if required_permission > permission => Err(Error::Refused {
+            reason: server.access.denial(permission, required_permission),
+        }),
         Call::Request(Request::Query { level, query }) => {
             let result = (server.query)(level, query, server.limits.responses.clone()).await;
             result.map(|(response, permit)| {
@@ -119,7 +137,10 @@ async fn handle_call(
                 Reply::Query(response)
             })
         }
-        Call::Request(Request::Session { op: SessionOp::Open { idle_max_ms }, .. }) => server
+        Call::Request(Request::Session {
+            op: SessionOp::Open { idle_max_ms },
+            ..
+        }) => server
             .node
             .open_session(idle_max_ms)
             .await
@@ -127,38 +148,58 @@ async fn handle_call(
         Call::Request(Request::Session { op, command }) => {
             let responses = server.limits.responses.clone();
             let keep = move |response| reserve_in_session(response, &responses);
-            server.node.propose_in_session_with(op, command, keep).await.and_then(|(index, result)| {
-                let (response, permit) = result?;
-                reserved = permit;
-                Ok(Reply::Session(index, response))
-            })
+            server
+                .node
+                .propose_in_session_with(op, command, keep)
+                .await
+                .and_then(|(index, result)| {
+                    let (response, permit) = result?;
+                    reserved = permit;
+                    Ok(Reply::Session(index, response))
+                })
         }
         Call::Admin(AdminCall::Backup { is_local }) => {
-            send_backup(&server.node, is_local, number, replies).await.map(|()| Reply::Query(Bytes::new()))
+            send_backup(&server.node, is_local, number, replies)
+                .await
+                .map(|()| Reply::Query(Bytes::new()))
         }
         Call::Admin(call) => execute_admin_call(
             call,
             &server.node,
             server.host.as_deref(),
-            Caller { number, permission, replies },
+            Caller {
+                number,
+                permission,
+                replies,
+            },
         )
         .await
         .map(Reply::Query),
-        Call::Extension(_) => Err(Error::Refused { reason: NAMES_NO_EXTENSION.to_owned() }),
+        Call::Extension(_) => Err(Error::Refused {
+            reason: NAMES_NO_EXTENSION.to_owned(),
+        }),
     };
     ((server.node.known_leader(), reply), reserved)
 }
 
 /// Reserves budget for a query result, or drops the result. Must run inside the query: the node runs all waiting queries back to back, so
 /// if the request tasks reserved budget, all results would be in memory before the first reservation.
-fn reserve(response: Bytes, responses: &ResponseBudget) -> Result<(Bytes, Option<ResponsePermit>), Error> {
+fn reserve(
+    response: Bytes,
+    responses: &ResponseBudget,
+) -> Result<(Bytes, Option<ResponsePermit>), Error> {
     if response.len() > wire::RESPONSE_BYTES_MAX {
-        return Err(Error::TooLarge { bytes: response.len(), bytes_max: wire::RESPONSE_BYTES_MAX });
+        return Err(Error::TooLarge {
+            bytes: response.len(),
+            bytes_max: wire::RESPONSE_BYTES_MAX,
+        });
     }
     if response.len() <= UNCOUNTED_BYTES_MAX {
         return Ok((response, None));
     }
-    let permit = responses.reserve(response.len()).ok_or(Error::Busy { bytes_max: responses.bytes_max })?;
+    let permit = responses.reserve(response.len()).ok_or(Error::Busy {
+        bytes_max: responses.bytes_max,
+    })?;
     Ok((response, Some(permit)))
 }
 
@@ -168,7 +209,9 @@ fn reserve_in_session(
     response: SessionAnswer,
     responses: &ResponseBudget,
 ) -> Result<(SessionAnswer, Option<ResponsePermit>), Error> {
-    let SessionAnswer::Answered(response) = response else { return Ok((response, None)) };
+    let SessionAnswer::Answered(response) = response else {
+        return Ok((response, None));
+    };
     match reserve(response, responses) {
         Ok((response, permit)) => Ok((SessionAnswer::Answered(response), permit)),
         Err(Error::TooLarge { .. }) => Ok((SessionAnswer::CarriedOut, None)),

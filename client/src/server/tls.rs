@@ -73,7 +73,10 @@ impl ListenerTls {
     ///
     /// # Errors
     /// If a file cannot be read or has the wrong content.
-    pub fn from_files(certificate: impl AsRef<Path>, key: impl AsRef<Path>) -> Result<Self, TransportError> {
+    pub fn from_files(
+        certificate: impl AsRef<Path>,
+        key: impl AsRef<Path>,
+    ) -> Result<Self, TransportError> {
         Self::new(certificate.as_ref().into(), key.as_ref().into())
     }
 
@@ -86,7 +89,12 @@ impl ListenerTls {
     }
 
     fn new(certificate: Source, key: Source) -> Result<Self, TransportError> {
-        let files = Reloadable::new(Files { certificate, key, issuer: None, admitted: Vec::new() })?;
+        let files = Reloadable::new(Files {
+            certificate,
+            key,
+            issuer: None,
+            admitted: Vec::new(),
+        })?;
         files.loaded(|loaded| loaded.audit.warn());
         Ok(Self { files })
     }
@@ -105,7 +113,11 @@ impl ListenerTls {
     ///
     /// # Errors
     /// If the file cannot be read or has the wrong content.
-    pub fn admit(self, permission: Permission, authority: impl AsRef<Path>) -> Result<Self, TransportError> {
+    pub fn admit(
+        self,
+        permission: Permission,
+        authority: impl AsRef<Path>,
+    ) -> Result<Self, TransportError> {
         self.with_client_ca(permission, authority.as_ref().into())
     }
 
@@ -113,11 +125,19 @@ impl ListenerTls {
     ///
     /// # Errors
     /// If `authority` holds no valid certificate.
-    pub fn admit_pem(self, permission: Permission, authority: &[u8]) -> Result<Self, TransportError> {
+    pub fn admit_pem(
+        self,
+        permission: Permission,
+        authority: &[u8],
+    ) -> Result<Self, TransportError> {
         self.with_client_ca(permission, authority.into())
     }
 
-    fn with_client_ca(self, permission: Permission, authority: Source) -> Result<Self, TransportError> {
+    fn with_client_ca(
+        self,
+        permission: Permission,
+        authority: Source,
+    ) -> Result<Self, TransportError> {
         self.derive(|files| files.admitted.push((permission, authority)))
     }
 
@@ -152,7 +172,8 @@ impl ListenerTls {
     /// If the certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes then.
     pub fn replace(&self, certificate: &[u8], key: &[u8]) -> Result<(), TransportError> {
         let (certificate, key) = (Source::from(certificate), Source::from(key));
-        self.files.reload(|files| (files.certificate, files.key) = (certificate.clone(), key.clone()))
+        self.files
+            .reload(|files| (files.certificate, files.key) = (certificate.clone(), key.clone()))
     }
 
     /// Runs the TLS handshake on a connection that a custom listener has accepted. Returns the stream and the permission that the client's
@@ -163,7 +184,10 @@ impl ListenerTls {
     pub async fn accept(
         &self,
         stream: TcpStream,
-    ) -> io::Result<(impl AsyncRead + AsyncWrite + Send + Unpin + use<>, Option<Permission>)> {
+    ) -> io::Result<(
+        impl AsyncRead + AsyncWrite + Send + Unpin + use<>,
+        Option<Permission>,
+    )> {
         let stream = self.handshake(stream).await?;
         let permission = self.permission(&stream);
         Ok((stream, permission))
@@ -192,7 +216,9 @@ impl ListenerTls {
         let (certificate, intermediates) = stream.get_ref().1.peer_certificates()?.split_first()?;
         let admitted = self.files.loaded(|loaded| loaded.admitted.clone());
         let signs = |authority: &Arc<dyn ClientCertVerifier>| {
-            authority.verify_client_cert(certificate, intermediates, UnixTime::now()).is_ok()
+            authority
+                .verify_client_cert(certificate, intermediates, UnixTime::now())
+                .is_ok()
         };
         let granting = admitted.iter().filter(|(_, authority)| signs(authority));
         granting.map(|(permission, _)| *permission).max()
@@ -214,7 +240,11 @@ async fn accept_tls<S: AsyncRead + AsyncWrite + Unpin>(
     config: Arc<ServerConfig>,
     stream: S,
 ) -> io::Result<Box<TlsStream<S>>> {
-    match TlsAcceptor::from(config).accept(stream).into_fallible().await {
+    match TlsAcceptor::from(config)
+        .accept(stream)
+        .into_fallible()
+        .await
+    {
         Ok(stream) => Ok(Box::new(stream.into())),
         Err((error, mut stream)) => {
             // Closing with unread bytes would send a TCP reset, which may overtake the TLS alert with the reason.
@@ -229,12 +259,16 @@ impl Sources for Files {
     type Loaded = Loaded;
 
     fn load(&self) -> Result<Loaded, TransportError> {
-        let certificate = Certificate::parse(&self.certificate.read()?, &self.key.read()?, "the node's")?;
+        let certificate =
+            Certificate::parse(&self.certificate.read()?, &self.key.read()?, "the node's")?;
         let mut audit = CertificateAudit::default();
         audit.add_certificate(&certificate, &self.certificate);
         if let Some(issuer) = &self.issuer {
             let content = issuer.read()?;
-            tls::authorities(&content, "give the authority that signs the certificate for clients")?;
+            tls::authorities(
+                &content,
+                "give the authority that signs the certificate for clients",
+            )?;
             audit.add_authorities(&content, issuer);
             audit.require_issuer(&certificate, CertificateUsage::Server, &content, issuer);
         }
@@ -248,8 +282,11 @@ impl Sources for Files {
             admitted.push((*permission, tls::callers(authorities, false)?));
         }
         let no_client_auth = WebPkiClientVerifier::no_client_auth();
-        let callers =
-            if all.is_empty() { no_client_auth.clone() } else { tls::callers(Arc::new(all), true)? };
+        let callers = if all.is_empty() {
+            no_client_auth.clone()
+        } else {
+            tls::callers(Arc::new(all), true)?
+        };
         Ok(Loaded {
             config: certificate.server(callers, PROTOCOL)?,
             http: certificate.server(no_client_auth, HTTP)?,

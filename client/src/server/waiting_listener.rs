@@ -37,15 +37,21 @@ impl WaitingListener {
         access: ClientAccess,
         reason: impl Fn() -> String + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let (incoming, shared) = (incoming.into(), Arc::new((cluster.to_owned(), access, reason)));
+        let (incoming, shared) = (
+            incoming.into(),
+            Arc::new((cluster.to_owned(), access, reason)),
+        );
         let refuse = move |stream, _| {
             let shared = shared.clone();
             async move {
                 let (cluster, access, reason) = &*shared;
-                let refusal = |_| Err::<(), String>(reason().chars().take(REASON_CHARS_MAX).collect());
+                let refusal =
+                    |_| Err::<(), String>(reason().chars().take(REASON_CHARS_MAX).collect());
                 let handshake = async {
                     let mut socket = access.secure(stream).await.ok()?;
-                    server_handshake(&mut socket, cluster, access, refusal).await.ok()
+                    server_handshake(&mut socket, cluster, access, refusal)
+                        .await
+                        .ok()
                 };
                 let _ = timeout(HANDSHAKE_TIMEOUT, handshake).await;
             }

@@ -11,7 +11,11 @@ const EVICTION_CANDIDATES_MAX: usize = 256;
 /// Requests may arrive in any order. A number is admitted at most once, even after its eviction.
 /// The record holds up to `REQUESTS_MAX` requests and `RESPONSE_BYTES_MAX` bytes of responses.
 #[derive(Debug)]
-pub struct RecentRequests<R, const REQUESTS_MAX: usize, const RESPONSE_BYTES_MAX: usize = { usize::MAX }> {
+pub struct RecentRequests<
+    R,
+    const REQUESTS_MAX: usize,
+    const RESPONSE_BYTES_MAX: usize = { usize::MAX },
+> {
     requests: BTreeMap<u64, Admitted<R>>,
     /// A request up to this number that is not in `requests` may have been admitted.
     forgotten_upto: Option<u64>,
@@ -48,7 +52,11 @@ impl<R, const REQUESTS_MAX: usize, const RESPONSE_BYTES_MAX: usize> Default
     for RecentRequests<R, REQUESTS_MAX, RESPONSE_BYTES_MAX>
 {
     fn default() -> Self {
-        Self { requests: BTreeMap::new(), forgotten_upto: None, response_bytes: 0 }
+        Self {
+            requests: BTreeMap::new(),
+            forgotten_upto: None,
+            response_bytes: 0,
+        }
     }
 }
 
@@ -75,7 +83,9 @@ impl<R: Clone, const REQUESTS_MAX: usize, const RESPONSE_BYTES_MAX: usize>
     /// Ends an admitted request, and caches its response of `bytes` bytes if that fits. Does nothing
     /// if the request was never admitted, or was evicted.
     pub fn end(&mut self, number: u64, response: R, bytes: usize) {
-        let Some(request) = self.requests.get_mut(&number) else { return };
+        let Some(request) = self.requests.get_mut(&number) else {
+            return;
+        };
         self.response_bytes -= request.response_bytes();
         if bytes <= RESPONSE_BYTES_MAX - self.response_bytes {
             self.response_bytes += bytes;
@@ -100,7 +110,9 @@ impl<R: Clone, const REQUESTS_MAX: usize, const RESPONSE_BYTES_MAX: usize>
     fn evict(&mut self) {
         let mut candidates = self.requests.iter().take(EVICTION_CANDIDATES_MAX);
         let ended = candidates.find(|(_, request)| !matches!(request, Admitted::InProgress));
-        let Some((&number, request)) = ended.or(self.requests.first_key_value()) else { return };
+        let Some((&number, request)) = ended.or(self.requests.first_key_value()) else {
+            return;
+        };
         self.response_bytes -= request.response_bytes();
         self.requests.remove(&number);
         self.forgotten_upto = self.forgotten_upto.max(Some(number));

@@ -23,7 +23,9 @@ pub struct DedupTable<T, const INCARNATIONS_MAX: usize = 64> {
 
 impl<T, const INCARNATIONS_MAX: usize> Default for DedupTable<T, INCARNATIONS_MAX> {
     fn default() -> Self {
-        Self { nodes: BTreeMap::new() }
+        Self {
+            nodes: BTreeMap::new(),
+        }
     }
 }
 
@@ -31,7 +33,9 @@ impl<T, const INCARNATIONS_MAX: usize> DedupTable<T, INCARNATIONS_MAX> {
     /// Returns the record of an incarnation, if it exists. Does not count as a use.
     pub fn get_mut(&mut self, node: NodeId, incarnation: Incarnation) -> Option<&mut T> {
         let records = self.nodes.get_mut(&node)?;
-        let (_, record) = records.iter_mut().find(|(known, _)| *known == incarnation)?;
+        let (_, record) = records
+            .iter_mut()
+            .find(|(known, _)| *known == incarnation)?;
         Some(record)
     }
 
@@ -55,7 +59,12 @@ impl<T, const INCARNATIONS_MAX: usize> DedupTable<T, INCARNATIONS_MAX> {
 
     /// Returns a record like [`get_or_insert_with`](Self::get_or_insert_with), for the senders of a
     /// single group. Evicts the nodes that are not `members` once there are too many nodes.
-    pub fn get_or_default(&mut self, node: NodeId, incarnation: Incarnation, members: &Membership) -> &mut T
+    pub fn get_or_default(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        members: &Membership,
+    ) -> &mut T
     where
         T: Default,
     {

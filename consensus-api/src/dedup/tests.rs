@@ -16,9 +16,14 @@ fn many_incarnations_evict_least_recently_used() {
     for incarnation in [1, 2, 3, 1, 4] {
         table.get_or_insert_with(NodeId(1), Incarnation(incarnation), || incarnation);
     }
-    let records = [1, 2, 3, 4].map(|incarnation| table.get_mut(NodeId(1), Incarnation(incarnation)).copied());
+    let records =
+        [1, 2, 3, 4].map(|incarnation| table.get_mut(NodeId(1), Incarnation(incarnation)).copied());
     assert_eq!(records, [Some(1), None, Some(3), Some(4)]);
-    assert_eq!(*table.get_or_insert_with(NodeId(2), Incarnation(1), || 0), 7, "other nodes are unaffected");
+    assert_eq!(
+        *table.get_or_insert_with(NodeId(2), Incarnation(1), || 0),
+        7,
+        "other nodes are unaffected"
+    );
 }
 
 #[test]
@@ -30,7 +35,10 @@ fn many_nodes_evict_only_non_members() {
     }
     let known = (1..=5_000).filter(|node| table.get_mut(NodeId(*node), Incarnation(1)).is_some());
     assert!(known.count() <= Membership::MEMBERS_MAX);
-    assert_eq!(*table.get_or_default(NodeId(1), Incarnation(1), &members), 1);
+    assert_eq!(
+        *table.get_or_default(NodeId(1), Incarnation(1), &members),
+        1
+    );
 }
 
 #[test]
@@ -41,7 +49,11 @@ fn duplicate_request_gets_cached_response() {
     record.end(2, 20, 1);
     assert_eq!(record.admit(2), RequestState::Ended(20));
     record.end(0, 0, 1);
-    assert_eq!(record.admit(0), RequestState::New, "requests may arrive out of order");
+    assert_eq!(
+        record.admit(0),
+        RequestState::New,
+        "requests may arrive out of order"
+    );
 }
 
 #[test]
@@ -69,14 +81,26 @@ fn response_beyond_byte_limit_is_not_cached() {
     }
     assert_eq!(record.admit(2), RequestState::Forgotten);
     record.end(1, 10, 10);
-    assert_eq!(record.admit(1), RequestState::Ended(10), "a replaced response frees its bytes");
+    assert_eq!(
+        record.admit(1),
+        RequestState::Ended(10),
+        "a replaced response frees its bytes"
+    );
     record.admit(3);
     record.admit(4);
     record.end(3, 30, 10);
-    assert_eq!(record.admit(3), RequestState::Ended(30), "an evicted response frees its bytes");
+    assert_eq!(
+        record.admit(3),
+        RequestState::Ended(30),
+        "an evicted response frees its bytes"
+    );
     record.forget_below(4);
     record.end(4, 40, 10);
-    assert_eq!(record.admit(4), RequestState::Ended(40), "a forgotten response frees its bytes");
+    assert_eq!(
+        record.admit(4),
+        RequestState::Ended(40),
+        "a forgotten response frees its bytes"
+    );
 }
 
 #[test]
@@ -100,7 +124,9 @@ fn requests_in_random_order_are_admitted_at_most_once() {
         for step in 0..300 {
             let number = step / 5 + prng.below(8);
             match record.admit(number) {
-                RequestState::New => assert!(admitted.insert(number), "seed {seed}: {number} again"),
+                RequestState::New => {
+                    assert!(admitted.insert(number), "seed {seed}: {number} again")
+                }
                 RequestState::Ended(response) => assert_eq!(response, number),
                 RequestState::InProgress | RequestState::Forgotten => {}
             }
@@ -110,6 +136,9 @@ fn requests_in_random_order_are_admitted_at_most_once() {
                 _ => {}
             }
         }
-        assert!(admitted.len() > 10, "seed {seed}: too few requests were admitted");
+        assert!(
+            admitted.len() > 10,
+            "seed {seed}: too few requests were admitted"
+        );
     }
 }

@@ -72,13 +72,18 @@ impl Hasher {
     }
 
     fn parts(&mut self, is_ordered: bool) -> Parts<'_> {
-        Parts { parent: self, unordered: (!is_ordered).then(Box::default) }
+        Parts {
+            parent: self,
+            unordered: (!is_ordered).then(Box::default),
+        }
     }
 }
 
 /// Returns whether `T` is a hash set. Serde presents a set as a sequence, so only the type name shows that the order is arbitrary.
 fn is_hash_set<T: ?Sized>() -> bool {
-    type_name::<T>().split_once('<').is_some_and(|(outer, _)| outer.ends_with("HashSet"))
+    type_name::<T>()
+        .split_once('<')
+        .is_some_and(|(outer, _)| outer.ends_with("HashSet"))
 }
 
 /// The serializer for the items, fields or entries of a compound value.
@@ -96,7 +101,9 @@ struct Unordered {
 
 impl Parts<'_> {
     fn hasher(&mut self) -> &mut Hasher {
-        self.unordered.as_mut().map_or(&mut *self.parent, |unordered| &mut unordered.part)
+        self.unordered
+            .as_mut()
+            .map_or(&mut *self.parent, |unordered| &mut unordered.part)
     }
 
     fn begin_part<T: Serialize + ?Sized>(&mut self, value: &T) -> HashResult {
@@ -193,7 +200,11 @@ impl<'a> ser::Serializer for &'a mut Hasher {
         Ok(())
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> HashResult {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        value: &T,
+    ) -> HashResult {
         self.value(value)
     }
 
@@ -225,7 +236,11 @@ impl<'a> ser::Serializer for &'a mut Hasher {
         Ok(self.parts(true))
     }
 
-    fn serialize_tuple_struct(self, _: &'static str, _: usize) -> Result<Parts<'a>, Unserializable> {
+    fn serialize_tuple_struct(
+        self,
+        _: &'static str,
+        _: usize,
+    ) -> Result<Parts<'a>, Unserializable> {
         Ok(self.parts(true))
     }
 

@@ -27,7 +27,13 @@ pub struct Json<T>(pub T);
 
 /// Compares a value with the schema of its type, without output.
 fn check<T: Serialize + DeserializeOwned + 'static>(value: &T) -> Result<Option<Mismatch>, Stop> {
-    write_checked(value, Schema::of::<T>(Format::Json), Format::Json, &mut io::sink(), &mut None)
+    write_checked(
+        value,
+        Schema::of::<T>(Format::Json),
+        Format::Json,
+        &mut io::sink(),
+        &mut None,
+    )
 }
 
 /// Returns the error message for a value that failed the round trip. `error` is the error of `serde_json`, if any.
@@ -65,8 +71,13 @@ impl Write for LimitedWriter<'_> {
 impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> Payload for Json<T> {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
         let start = out.len();
-        let written =
-            serde_json::to_writer(LimitedWriter { out, end: start.saturating_add(BODY_BYTES_MAX) }, &self.0);
+        let written = serde_json::to_writer(
+            LimitedWriter {
+                out,
+                end: start.saturating_add(BODY_BYTES_MAX),
+            },
+            &self.0,
+        );
         if written.as_ref().is_err_and(serde_json::Error::is_io) {
             return Err(too_large());
         }
@@ -77,12 +88,17 @@ impl<T: Serialize + DeserializeOwned + PartialEq + Send + 'static> Payload for J
     }
 
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
-        serde_json::from_slice(&bytes).map(Self).map_err(|error| PayloadError(error.to_string()))
+        serde_json::from_slice(&bytes)
+            .map(Self)
+            .map_err(|error| PayloadError(error.to_string()))
     }
 }
 
 /// Writes `state` as JSON. If the schema check finds a mismatch, first verifies that the state round-trips.
-fn write<T: Serialize + DeserializeOwned + 'static>(state: T, out: &mut dyn Write) -> io::Result<()> {
+fn write<T: Serialize + DeserializeOwned + 'static>(
+    state: T,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let refused = |checked, error| io::Error::other(explain::<T>(checked, error));
     let Some(mismatch) = check(&state).map_err(|stop| refused(Err(stop), None))? else {
         let mut out = BufWriter::new(out);
@@ -115,6 +131,7 @@ where
 
     fn read(from: &mut dyn Read) -> Result<S, Failure> {
         let read = serde_json::from_reader::<_, T>(BufReader::new(from));
-        read.map(T::into).map_err(|error| Failure(format!("the snapshot does not decode as JSON: {error}")))
+        read.map(T::into)
+            .map_err(|error| Failure(format!("the snapshot does not decode as JSON: {error}")))
     }
 }

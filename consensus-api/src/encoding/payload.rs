@@ -57,8 +57,9 @@ pub trait Payload: Sized + Send + 'static {
         let bytes = buffer.split().freeze();
         ENCODE_BUFFER.set(buffer);
         encoded?;
-        let unreadable =
-            |PayloadError(cause)| PayloadError(format!("the command does not decode again: {cause}"));
+        let unreadable = |PayloadError(cause)| {
+            PayloadError(format!("the command does not decode again: {cause}"))
+        };
         Self::decode(bytes.clone()).map_err(unreadable)?;
         Ok(bytes)
     }
@@ -94,8 +95,16 @@ pub struct PayloadError(pub String);
 impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
         let start = out.len();
-        let appender = Appender { out, end: start.saturating_add(BODY_BYTES_MAX) };
-        match checker::write(self, Schema::of::<Self>(Format::Postcard), Format::Postcard, appender) {
+        let appender = Appender {
+            out,
+            end: start.saturating_add(BODY_BYTES_MAX),
+        };
+        match checker::write(
+            self,
+            Schema::of::<Self>(Format::Postcard),
+            Format::Postcard,
+            appender,
+        ) {
             Ok(None) => Ok(()),
             Ok(Some(mismatch)) => decode_equal(self, &out[start..], mismatch).map(drop),
             Err(stop) => Err(to_payload_error(type_name::<Self>(), stop)),
@@ -116,7 +125,11 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Payload for T {
         decode_equal(
             &self,
             &bytes,
-            Mismatch { cause: Cause::Unverified, location: ("", ""), format: Format::Postcard },
+            Mismatch {
+                cause: Cause::Unverified,
+                location: ("", ""),
+                format: Format::Postcard,
+            },
         )
     }
 

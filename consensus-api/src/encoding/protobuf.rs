@@ -20,7 +20,10 @@ use crate::{Failure, Payload, PayloadError, SerdeForm, StateFormat};
 pub struct Protobuf<T>(pub T);
 
 fn explain<T>(error: &DecodeError) -> String {
-    refusal(type_name::<T>(), &format_args!("{error}; nest at most 100 messages"))
+    refusal(
+        type_name::<T>(),
+        &format_args!("{error}; nest at most 100 messages"),
+    )
 }
 
 impl<T: Message + Default + 'static> Payload for Protobuf<T> {
@@ -30,12 +33,18 @@ impl<T: Message + Default + 'static> Payload for Protobuf<T> {
             return Err(too_large());
         }
         out.reserve(len);
-        self.0.encode(out).map_err(|error| PayloadError(error.to_string()))?;
-        T::decode(&out[start..]).map(drop).map_err(|error| PayloadError(explain::<T>(&error)))
+        self.0
+            .encode(out)
+            .map_err(|error| PayloadError(error.to_string()))?;
+        T::decode(&out[start..])
+            .map(drop)
+            .map_err(|error| PayloadError(explain::<T>(&error)))
     }
 
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
-        T::decode(bytes).map(Self).map_err(|error| PayloadError(error.to_string()))
+        T::decode(bytes)
+            .map(Self)
+            .map_err(|error| PayloadError(error.to_string()))
     }
 }
 
@@ -57,6 +66,7 @@ impl<S: Send + 'static, T: From<S> + Into<S> + Message + Default> StateFormat<S>
         let mut bytes = Vec::new();
         from.read_to_end(&mut bytes)?;
         let read = T::decode(bytes.as_slice());
-        read.map(T::into).map_err(|error| Failure(format!("the snapshot does not decode: {error}")))
+        read.map(T::into)
+            .map_err(|error| Failure(format!("the snapshot does not decode: {error}")))
     }
 }

@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::{
-    Batch, Entry, Generation, Index, Membership, NodeId, Op, ProposalId, Refusal, SnapshotMark, StoreId,
-    WriteSeq,
+    Batch, Entry, Generation, Index, Membership, NodeId, Op, ProposalId, Refusal, SnapshotMark,
+    StoreId, WriteSeq,
 };
 
 /// The ID of a read, unique within an incarnation of a node. The node assigns the ID, and never takes it from a client.
@@ -232,19 +232,33 @@ impl<M> Effects<M> {
 
     /// Returns the sequence number of the newest write. Once that write is durable, all earlier writes are durable too.
     pub fn newest_write(&self) -> WriteSeq {
-        if self.batch.is_empty() { self.seq } else { WriteSeq(self.seq.0 + 1) }
+        if self.batch.is_empty() {
+            self.seq
+        } else {
+            WriteSeq(self.seq.0 + 1)
+        }
     }
 
     /// Queues a message for the peer `to`.
     pub fn send(&mut self, to: NodeId, after: After, message: M) {
-        self.sends.push(Outgoing { to, after, message, entries: None });
+        self.sends.push(Outgoing {
+            to,
+            after,
+            message,
+            entries: None,
+        });
     }
 
     /// Queues a message with entries. The node responds with [`Event::Sent`], or later with [`Event::Loaded`].
     ///
     /// A message to the node itself comes back as [`Event::Message`], which lets an engine read its own log.
     pub fn send_entries(&mut self, to: NodeId, message: M, entries: EntryRange) {
-        self.sends.push(Outgoing { to, after: After::Now, message, entries: Some(entries) });
+        self.sends.push(Outgoing {
+            to,
+            after: After::Now,
+            message,
+            entries: Some(entries),
+        });
     }
 
     /// Raises the commit index to `index`.
@@ -302,7 +316,10 @@ impl<M> Effects<M> {
 
     /// Clears the effects, but keeps the allocations and the write sequence number. Call [`take_batch`](Self::take_batch) first.
     pub fn clear(&mut self) {
-        debug_assert!(self.batch.is_empty(), "`take_batch` must be called before `clear`");
+        debug_assert!(
+            self.batch.is_empty(),
+            "`take_batch` must be called before `clear`"
+        );
         self.sends.clear();
         self.committed = Index::ZERO;
         self.reads.clear();

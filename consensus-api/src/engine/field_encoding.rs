@@ -61,7 +61,11 @@ impl<T, E: Encoding<T>> Encoding<Option<T>> for Optional<E> {
     }
 
     fn take(from: &mut Bytes) -> Result<Option<T>, MessageError> {
-        if Flag::take(from)? { Ok(Some(E::take(from)?)) } else { Ok(None) }
+        if Flag::take(from)? {
+            Ok(Some(E::take(from)?))
+        } else {
+            Ok(None)
+        }
     }
 }
 
@@ -91,7 +95,11 @@ impl<T: Wire + Copy + Default + PartialEq> Encoding<Option<T>> for ZeroIsNone {
 
     fn take(from: &mut Bytes) -> Result<Option<T>, MessageError> {
         let value = T::take(from)?;
-        if value == T::default() { Ok(None) } else { Ok(Some(value)) }
+        if value == T::default() {
+            Ok(None)
+        } else {
+            Ok(Some(value))
+        }
     }
 }
 
@@ -119,7 +127,9 @@ impl<T, E: Encoding<T>> Encoding<Vec<T>> for List<E> {
 /// encoding `V`.
 pub struct Map<K, V>(PhantomData<(K, V)>);
 
-impl<Key: Ord, Value, K: Encoding<Key>, V: Encoding<Value>> Encoding<BTreeMap<Key, Value>> for Map<K, V> {
+impl<Key: Ord, Value, K: Encoding<Key>, V: Encoding<Value>> Encoding<BTreeMap<Key, Value>>
+    for Map<K, V>
+{
     fn put(map: &BTreeMap<Key, Value>, out: &mut BytesMut) {
         (map.len() as u32).put(out);
         for (key, value) in map {
@@ -232,7 +242,11 @@ impl<const N: usize> Encoding<()> for Zeros<N> {
 
     fn take(from: &mut Bytes) -> Result<(), MessageError> {
         let padding = <[u8; N]>::take(from)?;
-        if padding == [0; N] { Ok(()) } else { Err(MessageError("its padding is not zero")) }
+        if padding == [0; N] {
+            Ok(())
+        } else {
+            Err(MessageError("its padding is not zero"))
+        }
     }
 }
 

@@ -14,8 +14,8 @@ use bytes::{Bytes, BytesMut};
 use thiserror::Error;
 
 use crate::{
-    DurableState, Effects, EngineName, Event, Generation, Index, Lane, LogSummary, Membership, NodeId,
-    StartError, Time,
+    DurableState, Effects, EngineName, Event, Generation, Index, Lane, LogSummary, Membership,
+    NodeId, StartError, Time,
 };
 
 /// A consensus protocol as a pure state machine, which consumes [`Event`]s and produces [`Effects`].
@@ -63,7 +63,12 @@ pub trait Engine: Clone + Hash + Debug + Send + 'static {
     fn recover(setup: Setup<Self::Options>, summary: &LogSummary) -> Result<Self, StartError>;
 
     /// Handles an event and appends the results to `effects`. `now` never decreases from call to call.
-    fn step(&mut self, now: Time, event: Event<'_, Self::Message>, effects: &mut Effects<Self::Message>);
+    fn step(
+        &mut self,
+        now: Time,
+        event: Event<'_, Self::Message>,
+        effects: &mut Effects<Self::Message>,
+    );
 
     /// Returns the time at which the engine needs the next [`Event::Tick`], or [`Time::MAX`] if it needs no tick.
     fn deadline(&self) -> Time;
@@ -243,7 +248,10 @@ impl Timing {
             return wrong("heartbeat", "must be longer than zero; 100 ms is usual");
         }
         if self.election_timeout_min / 2 < self.heartbeat {
-            return wrong("election_timeout_min", "must be at least twice the heartbeat; ten times is usual");
+            return wrong(
+                "election_timeout_min",
+                "must be at least twice the heartbeat; ten times is usual",
+            );
         }
         if self.election_timeout_max < self.election_timeout_min {
             return wrong(
@@ -270,7 +278,11 @@ pub struct FlowLimits {
 
 impl Default for FlowLimits {
     fn default() -> Self {
-        Self { inflight_frames_max: 4096, inflight_bytes_max: 8 << 20, frame_bytes_max: 1 << 20 }
+        Self {
+            inflight_frames_max: 4096,
+            inflight_bytes_max: 8 << 20,
+            frame_bytes_max: 1 << 20,
+        }
     }
 }
 

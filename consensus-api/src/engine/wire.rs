@@ -3,8 +3,8 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::{
-    ClusterId, DurableState, Generation, GroupId, Incarnation, Index, LogTime, MessageError, NodeId, ReadId,
-    ReadRound, SessionId, StoreId, Time,
+    ClusterId, DurableState, Generation, GroupId, Incarnation, Index, LogTime, MessageError,
+    NodeId, ReadId, ReadRound, SessionId, StoreId, Time,
 };
 
 /// The little-endian encoding of a message or of a message field.
@@ -28,7 +28,11 @@ pub trait Wire: Sized {
     /// Returns a [`MessageError`] if [`take`](Self::take) fails or bytes are left over.
     fn take_all(mut from: Bytes) -> Result<Self, MessageError> {
         let whole = Self::take(&mut from)?;
-        if from.is_empty() { Ok(whole) } else { Err(MessageError("bytes are left over")) }
+        if from.is_empty() {
+            Ok(whole)
+        } else {
+            Err(MessageError("bytes are left over"))
+        }
     }
 }
 
@@ -291,7 +295,11 @@ impl<T: Wire> Wire for Option<T> {
     }
 
     fn take(from: &mut Bytes) -> Result<Self, MessageError> {
-        if bool::take(from)? { T::take(from).map(Some) } else { Ok(None) }
+        if bool::take(from)? {
+            T::take(from).map(Some)
+        } else {
+            Ok(None)
+        }
     }
 }
 

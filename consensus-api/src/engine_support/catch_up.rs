@@ -33,11 +33,28 @@ impl CatchUp {
 
     /// Starts tracking the voters of `target` that are not voters in `current`. The first round begins at `now` and ends at index `goal`.
     pub fn of(target: &Membership, current: &Membership, now: Time, goal: Index) -> Self {
-        let ids = target.voters().iter().copied().filter(|voter| !current.is_voter(*voter));
-        let voter = |id| FutureVoter { id, goal, began: UnhashedTime(now), caught_up: false };
+        let ids = target
+            .voters()
+            .iter()
+            .copied()
+            .filter(|voter| !current.is_voter(*voter));
+        let voter = |id| FutureVoter {
+            id,
+            goal,
+            began: UnhashedTime(now),
+            caught_up: false,
+        };
         let future_voters: Vec<FutureVoter> = ids.map(voter).collect();
-        let added = future_voters.iter().map(|voter| voter.id).filter(|id| !current.contains(*id)).collect();
-        Self { future_voters, added, began: UnhashedTime(now) }
+        let added = future_voters
+            .iter()
+            .map(|voter| voter.id)
+            .filter(|id| !current.contains(*id))
+            .collect();
+        Self {
+            future_voters,
+            added,
+            began: UnhashedTime(now),
+        }
     }
 
     /// Returns the membership for the catch-up phase: `current`, plus the future voters that are not yet members, as learners. Their
@@ -55,13 +72,21 @@ impl CatchUp {
         }
         let learners = current.learners().iter().chain(&self.added).copied();
         let with_learners = Membership::new(current.voters().iter().copied(), [], learners)?;
-        Ok(Some(with_learners.with_member_info_of(target).with_member_info_of(current)))
+        Ok(Some(
+            with_learners
+                .with_member_info_of(target)
+                .with_member_info_of(current),
+        ))
     }
 
     /// Returns the membership that rolls back an aborted change: `current` without the added learners. Returns `None` if none were added.
     pub fn dismissed(&self, current: &Membership) -> Option<Membership> {
-        let learners = current.learners().iter().filter(|learner| !self.added.contains(learner));
-        let former = Membership::new(current.voters().iter().copied(), [], learners.copied()).ok()?;
+        let learners = current
+            .learners()
+            .iter()
+            .filter(|learner| !self.added.contains(learner));
+        let former =
+            Membership::new(current.voters().iter().copied(), [], learners.copied()).ok()?;
         Some(former.with_member_info_of(current)).filter(|_| !self.added.is_empty())
     }
 
@@ -89,17 +114,20 @@ impl CatchUp {
         progress: impl Fn(NodeId) -> Option<(Index, Time)>,
     ) -> Option<NodeId> {
         let (began, timeout) = (self.began.0, timeout.max(timing.election_timeout_max));
-        let is_store_recorded = |member| current.store(leader).is_none() || current.store(member).is_some();
+        let is_store_recorded =
+            |member| current.store(leader).is_none() || current.store(member).is_some();
         for voter in &mut self.future_voters {
             let voter_progress = progress(voter.id);
-            let silence = now.since(voter_progress.map_or(began, |(_, contact)| contact.max(began)));
+            let silence =
+                now.since(voter_progress.map_or(began, |(_, contact)| contact.max(began)));
             let is_responsive = silence < timing.election_timeout_min;
             if voter.caught_up && is_responsive {
                 continue;
             }
             voter.caught_up = false;
             if voter_progress.is_some_and(|(reached, _)| reached >= voter.goal) {
-                let is_round_short = is_responsive && now.since(voter.began.0) < timing.election_timeout_min;
+                let is_round_short =
+                    is_responsive && now.since(voter.began.0) < timing.election_timeout_min;
                 voter.caught_up = is_round_short && is_store_recorded(voter.id);
                 (voter.began, voter.goal) = (UnhashedTime(now), goal);
             }
@@ -130,7 +158,10 @@ mod tests {
     /// Returns a catch-up in which learner 4 must reach index 100, and the current membership.
     fn catch_up_of_node_4() -> (CatchUp, Membership) {
         let current = members(&[1, 2, 3], &[4]);
-        (CatchUp::of(&members(&[1, 2, 3, 4], &[]), &current, BEGIN, Index(100)), current)
+        (
+            CatchUp::of(&members(&[1, 2, 3, 4], &[]), &current, BEGIN, Index(100)),
+            current,
+        )
     }
 
     /// Calls `find_late` at `after` ms, when node 4 has `reached` that index and last responded `silent` ms ago. The log ends at 200.
@@ -144,17 +175,26 @@ mod tests {
         let now = BEGIN + SECOND / 1000 * after;
         let progress = |id| (id == NEW).then_some((Index(reached), now - SECOND / 1000 * silent));
         let timeout = SECOND * 60;
-        catch_up.find_late((now, Index(200)), (&Timing::default(), timeout), (LEADER, current), progress)
+        catch_up.find_late(
+            (now, Index(200)),
+            (&Timing::default(), timeout),
+            (LEADER, current),
+            progress,
+        )
     }
 
     #[test]
     fn new_node_is_added_as_learner_and_removed_on_abort() {
         let current = members(&[1, 2], &[3]);
-        let target = members(&[2, 3, 4], &[5]).with_address(NEW, "there").expect("the address is short");
+        let target = members(&[2, 3, 4], &[5])
+            .with_address(NEW, "there")
+            .expect("the address is short");
         let catch_up = CatchUp::of(&target, &current, BEGIN, Index(1));
         assert!(!catch_up.have_caught_up());
-        let with_learners =
-            catch_up.admitted(&target, &current).expect("the membership is valid").expect("node 4 is new");
+        let with_learners = catch_up
+            .admitted(&target, &current)
+            .expect("the membership is valid")
+            .expect("node 4 is new");
         assert!(
             with_learners.has_same_members(&members(&[1, 2], &[3, 4])),
             "only the future voters were added"
@@ -166,7 +206,10 @@ mod tests {
     #[test]
     fn existing_learner_needs_no_membership_entry() {
         let (catch_up, current) = catch_up_of_node_4();
-        assert_eq!(catch_up.admitted(&members(&[1, 2, 3, 4], &[]), &current), Ok(None));
+        assert_eq!(
+            catch_up.admitted(&members(&[1, 2, 3, 4], &[]), &current),
+            Ok(None)
+        );
         assert_eq!(catch_up.dismissed(&current), None);
         assert!(
             CatchUp::of(&members(&[1], &[]), &current, BEGIN, Index(9)).have_caught_up(),
@@ -190,7 +233,10 @@ mod tests {
         assert_eq!(find_late_at(&mut catch_up, &current, 1999, 200, 0), None);
         assert!(catch_up.have_caught_up());
         assert_eq!(find_late_at(&mut catch_up, &current, 2500, 200, 0), None);
-        assert!(catch_up.have_caught_up(), "later writes do not undo the catch-up");
+        assert!(
+            catch_up.have_caught_up(),
+            "later writes do not undo the catch-up"
+        );
     }
 
     #[test]
@@ -199,23 +245,44 @@ mod tests {
         assert_eq!(find_late_at(&mut catch_up, &current, 500, 100, 0), None);
         assert!(catch_up.have_caught_up());
         assert_eq!(find_late_at(&mut catch_up, &current, 2500, 200, 1000), None);
-        assert!(!catch_up.have_caught_up(), "the member stopped responding after it caught up");
-        assert_eq!(find_late_at(&mut catch_up.clone(), &current, 2600, 200, 0), None);
-        assert_eq!(find_late_at(&mut catch_up, &current, 20_000, 200, 10_000), Some(NEW));
+        assert!(
+            !catch_up.have_caught_up(),
+            "the member stopped responding after it caught up"
+        );
+        assert_eq!(
+            find_late_at(&mut catch_up.clone(), &current, 2600, 200, 0),
+            None
+        );
+        assert_eq!(
+            find_late_at(&mut catch_up, &current, 20_000, 200, 10_000),
+            Some(NEW)
+        );
     }
 
     #[test]
     fn unresponsive_or_slow_member_is_reported_late() {
         let (mut catch_up, current) = catch_up_of_node_4();
-        assert_eq!(find_late_at(&mut catch_up.clone(), &current, 20_000, 50, 9_999), None);
-        assert_eq!(find_late_at(&mut catch_up.clone(), &current, 20_000, 50, 10_000), Some(NEW));
+        assert_eq!(
+            find_late_at(&mut catch_up.clone(), &current, 20_000, 50, 9_999),
+            None
+        );
+        assert_eq!(
+            find_late_at(&mut catch_up.clone(), &current, 20_000, 50, 10_000),
+            Some(NEW)
+        );
         assert_eq!(
             find_late_at(&mut catch_up.clone(), &current, 9_999, 50, 20_000),
             None,
             "silence before the catch-up does not count"
         );
-        assert_eq!(find_late_at(&mut catch_up.clone(), &current, 59_999, 50, 0), None);
-        assert_eq!(find_late_at(&mut catch_up, &current, 60_000, 50, 0), Some(NEW));
+        assert_eq!(
+            find_late_at(&mut catch_up.clone(), &current, 59_999, 50, 0),
+            None
+        );
+        assert_eq!(
+            find_late_at(&mut catch_up, &current, 60_000, 50, 0),
+            Some(NEW)
+        );
     }
 
     #[test]
@@ -225,19 +292,31 @@ mod tests {
         let mut find_late = |after| {
             let now = BEGIN + after;
             let progress = |_| Some((Index(50), now));
-            catch_up.find_late((now, Index(200)), (&timing, timing.heartbeat), (LEADER, &current), progress)
+            catch_up.find_late(
+                (now, Index(200)),
+                (&timing, timing.heartbeat),
+                (LEADER, &current),
+                progress,
+            )
         };
-        assert_eq!(find_late(timing.election_timeout_max.saturating_sub(timing.heartbeat)), None);
+        assert_eq!(
+            find_late(timing.election_timeout_max.saturating_sub(timing.heartbeat)),
+            None
+        );
         assert_eq!(find_late(timing.election_timeout_max), Some(NEW));
     }
 
     #[test]
     fn member_without_recorded_store_is_not_caught_up() {
         let (mut catch_up, current) = catch_up_of_node_4();
-        let current = current.with_store(LEADER, StoreId(1)).expect("the node is a member");
+        let current = current
+            .with_store(LEADER, StoreId(1))
+            .expect("the node is a member");
         assert_eq!(find_late_at(&mut catch_up, &current, 10, 100, 0), None);
         assert!(!catch_up.have_caught_up());
-        let current = current.with_store(NEW, StoreId(4)).expect("the node is a member");
+        let current = current
+            .with_store(NEW, StoreId(4))
+            .expect("the node is a member");
         assert_eq!(find_late_at(&mut catch_up, &current, 20, 200, 0), None);
         assert!(catch_up.have_caught_up());
     }

@@ -45,9 +45,16 @@ impl Succession {
     /// Returns the position of `node`. The order depends on the leader's store, so it differs from group to group.
     fn of(node: NodeId, leader: NodeId, members: &Membership) -> Self {
         let others = || members.voters().iter().filter(|voter| **voter != leader);
-        let (count, position) = (others().count().max(1) as u32, others().position(|voter| *voter == node));
-        let first = Prng(members.store(leader).unwrap_or_default().0 as u64).below(count.into()) as u32;
-        Self { position: (position.unwrap_or_default() as u32 + first) % count, count }
+        let (count, position) = (
+            others().count().max(1) as u32,
+            others().position(|voter| *voter == node),
+        );
+        let first =
+            Prng(members.store(leader).unwrap_or_default().0 as u64).below(count.into()) as u32;
+        Self {
+            position: (position.unwrap_or_default() as u32 + first) % count,
+            count,
+        }
     }
 }
 
@@ -111,7 +118,8 @@ impl ElectionTimers {
 
     /// Returns the time at which this member campaigns next.
     pub fn election_due(&self) -> Time {
-        self.early.map_or(self.election, |early| early.min(self.election))
+        self.early
+            .map_or(self.election, |early| early.min(self.election))
     }
 
     /// Clears the scheduled early election, and returns whether the election that is due now is an early election.
@@ -124,7 +132,11 @@ impl ElectionTimers {
 
     /// Restarts the election timer with a new random timeout. Equal timeouts could split the votes forever (Ongaro's thesis, section 3.4).
     pub fn draw_election(&mut self) {
-        let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
+        let Timing {
+            election_timeout_min: min,
+            election_timeout_max: max,
+            ..
+        } = self.timing;
         self.timeout = self.random.between(min, max);
         (self.election, self.early, self.succession) = (self.now + self.timeout, None, None);
     }
@@ -145,20 +157,34 @@ impl ElectionTimers {
         self.record_leader_contact();
         let Succession { position, count } = match self.succession {
             Some((known, succession)) if known == leader => succession,
-            _ => self.succession.insert((leader, Succession::of(node, leader, members))).1,
+            _ => {
+                self.succession
+                    .insert((leader, Succession::of(node, leader, members)))
+                    .1
+            }
         };
-        let Timing { heartbeat, election_timeout_min: min, election_timeout_max: max } = self.timing;
-        let interval = heartbeat.saturating_mul(2).min(max.saturating_sub(min) / count);
+        let Timing {
+            heartbeat,
+            election_timeout_min: min,
+            election_timeout_max: max,
+        } = self.timing;
+        let interval = heartbeat
+            .saturating_mul(2)
+            .min(max.saturating_sub(min) / count);
         self.election = self.now + min + interval / 4 + interval * position;
     }
 
     /// Records that the process of the [followed](Self::follow) leader has ended. The followers campaign in the same order as after a timeout,
     /// but without that timeout, and vote at once. Do not call this method if the leader may hold a lease.
     pub fn record_leader_down(&mut self, now: Time) {
-        let Some((_, Succession { position, .. })) = self.succession else { return };
+        let Some((_, Succession { position, .. })) = self.succession else {
+            return;
+        };
         (self.now, self.is_leader_down) = (self.now.max(now), true);
         let heartbeat = self.timing.heartbeat;
-        self.election = self.election.min(self.now + heartbeat / 2 + heartbeat.saturating_mul(2 * position));
+        self.election = self
+            .election
+            .min(self.now + heartbeat / 2 + heartbeat.saturating_mul(2 * position));
     }
 
     /// Returns whether the leader has sent a message within the minimum election timeout, and its process has not ended since.
@@ -179,8 +205,15 @@ impl ElectionTimers {
         if at <= self.contact {
             return;
         }
-        let Succession { position: slice, count } = Succession::of(node, leader, members);
-        let Timing { election_timeout_min: min, election_timeout_max: max, .. } = self.timing;
+        let Succession {
+            position: slice,
+            count,
+        } = Succession::of(node, leader, members);
+        let Timing {
+            election_timeout_min: min,
+            election_timeout_max: max,
+            ..
+        } = self.timing;
         (self.contact, self.early, self.is_leader_down) = (at, None, false);
         self.election = at
             + min
@@ -206,7 +239,8 @@ impl ElectionTimers {
     /// Like [`is_reachable`](Self::is_reachable), for a replica that last responded at `responded` and whose last response or host heartbeat
     /// arrived at `contact`. A host outlives its replicas, so host heartbeats alone yield `None`.
     pub fn is_replica_reachable(&self, responded: Time, contact: Time) -> Option<bool> {
-        self.is_reachable(responded).filter(|reachable| *reachable || self.is_long_ago(contact))
+        self.is_reachable(responded)
+            .filter(|reachable| *reachable || self.is_long_ago(contact))
     }
 }
 

@@ -58,13 +58,21 @@ impl Handover {
         if are_voters_changing {
             return Err(TransferRequest::CHANGING);
         }
-        if is_membership_open { Err(TransferRequest::SETTLING) } else { Ok(()) }
+        if is_membership_open {
+            Err(TransferRequest::SETTLING)
+        } else {
+            Ok(())
+        }
     }
 
     /// Starts a transfer to `target`, which must be elected within the minimum election timeout.
     pub fn begin(&mut self, target: NodeId, now: Time, timing: &Timing) {
         let deadline = UnhashedTime(now + timing.election_timeout_min);
-        self.transfer = Some(Transfer { target, deadline, is_campaign_requested: false });
+        self.transfer = Some(Transfer {
+            target,
+            deadline,
+            is_campaign_requested: false,
+        });
         self.began = Some(UnhashedTime(now));
     }
 
@@ -92,7 +100,9 @@ impl Handover {
 
     /// Returns the time at which the current transfer times out, or [`Time::MAX`] if no transfer is in progress.
     pub fn deadline(&self) -> Time {
-        self.transfer.as_ref().map_or(Time::MAX, |transfer| transfer.deadline.0)
+        self.transfer
+            .as_ref()
+            .map_or(Time::MAX, |transfer| transfer.deadline.0)
     }
 
     /// Makes [`ask`](Self::ask) return the target again. Call this method with each heartbeat, because the message may have been lost.
@@ -109,7 +119,9 @@ impl Handover {
         is_voter: impl FnOnce(NodeId) -> bool,
         effects: &mut Effects<M>,
     ) -> bool {
-        let Some(transfer) = &self.transfer else { return false };
+        let Some(transfer) = &self.transfer else {
+            return false;
+        };
         let reason = if !is_voter(transfer.target) {
             TransferRequest::LOST_VOTE
         } else if now >= transfer.deadline.0 {
@@ -127,7 +139,10 @@ impl Handover {
     /// Returns the target if the leader should now make it campaign (`TimeoutNow` in Raft): `is_ready` reports that the target's log is up
     /// to date, and the message was not yet sent since the last heartbeat.
     pub fn ask(&mut self, is_ready: impl FnOnce(NodeId) -> bool) -> Option<NodeId> {
-        let transfer = self.transfer.as_mut().filter(|transfer| !transfer.is_campaign_requested)?;
+        let transfer = self
+            .transfer
+            .as_mut()
+            .filter(|transfer| !transfer.is_campaign_requested)?;
         transfer.is_campaign_requested = is_ready(transfer.target);
         transfer.is_campaign_requested.then_some(transfer.target)
     }
@@ -163,19 +178,40 @@ mod tests {
 
     /// Returns a requested transfer to `TARGET` that began at [`Time::ZERO`].
     fn requested() -> Handover {
-        let request = ProposalId { node: NodeId(9), incarnation: Incarnation(9), sequence: 9 };
+        let request = ProposalId {
+            node: NodeId(9),
+            incarnation: Incarnation(9),
+            sequence: 9,
+        };
         let (mut handover, mut effects) = (Handover::default(), Effects::<()>::new());
-        let (request, generation) = (TransferRequest::new(request, Some(TARGET)), Generation::new(3, THIS));
+        let (request, generation) = (
+            TransferRequest::new(request, Some(TARGET)),
+            Generation::new(3, THIS),
+        );
         let timing = Timing::default();
-        handover.on_request(request, generation, Ok(TARGET), (Time::ZERO, &timing), &mut effects);
-        assert_eq!(effects.proposals.len(), 1, "the request is accepted, but not complete");
+        handover.on_request(
+            request,
+            generation,
+            Ok(TARGET),
+            (Time::ZERO, &timing),
+            &mut effects,
+        );
+        assert_eq!(
+            effects.proposals.len(),
+            1,
+            "the request is accepted, but not complete"
+        );
         handover
     }
 
     fn outcomes(act: impl FnOnce(&mut Effects<()>)) -> Vec<Outcome> {
         let mut effects = Effects::new();
         act(&mut effects);
-        effects.proposals.into_iter().map(|(_, outcome)| outcome).collect()
+        effects
+            .proposals
+            .into_iter()
+            .map(|(_, outcome)| outcome)
+            .collect()
     }
 
     #[test]
@@ -195,11 +231,19 @@ mod tests {
             (Time::ZERO, false, TransferRequest::LOST_VOTE),
         ] {
             let mut handover = requested();
-            assert_eq!(outcomes(|effects| assert!(!handover.has_failed(Time::ZERO, |_| true, effects))), []);
-            let reported = outcomes(|effects| assert!(handover.has_failed(now, |_| votes, effects)));
+            assert_eq!(
+                outcomes(|effects| assert!(!handover.has_failed(Time::ZERO, |_| true, effects))),
+                []
+            );
+            let reported =
+                outcomes(|effects| assert!(handover.has_failed(now, |_| votes, effects)));
             assert_eq!(reported, [Outcome::Refused(reason)]);
             assert!(!handover.is_in_progress() && handover.deadline() == Time::MAX);
-            assert_eq!(handover.began(), Some(Time::ZERO), "the target may still be elected");
+            assert_eq!(
+                handover.began(),
+                Some(Time::ZERO),
+                "the target may still be elected"
+            );
         }
     }
 
@@ -209,7 +253,10 @@ mod tests {
         assert!(handover.retire(None, Time::ZERO, &timing));
         assert!(!handover.retire(Some(TARGET), Time::ZERO, &timing));
         assert_eq!(handover.ask(|_| true), Some(TARGET));
-        assert!(!handover.retire(None, Time::ZERO, &timing), "the leader waits for the target");
+        assert!(
+            !handover.retire(None, Time::ZERO, &timing),
+            "the leader waits for the target"
+        );
     }
 
     #[test]
@@ -218,7 +265,10 @@ mod tests {
         assert_eq!(idle.check_idle(false, false), Ok(()));
         assert_eq!(idle.check_idle(false, true), Err(TransferRequest::SETTLING));
         assert_eq!(idle.check_idle(true, true), Err(TransferRequest::CHANGING));
-        assert_eq!(busy.check_idle(true, true), Err(TransferRequest::IN_PROGRESS));
+        assert_eq!(
+            busy.check_idle(true, true),
+            Err(TransferRequest::IN_PROGRESS)
+        );
     }
 
     #[test]
@@ -232,7 +282,13 @@ mod tests {
         handover.stop_leading();
         handover.stop_leading(); // after a failed campaign in between
         assert_eq!(handover.began(), None);
-        assert_eq!(outcomes(|effects| handover.on_leader(THIS, TARGET, effects)), [Outcome::Completed]);
-        assert_eq!(outcomes(|effects| handover.on_leader(THIS, TARGET, effects)), []);
+        assert_eq!(
+            outcomes(|effects| handover.on_leader(THIS, TARGET, effects)),
+            [Outcome::Completed]
+        );
+        assert_eq!(
+            outcomes(|effects| handover.on_leader(THIS, TARGET, effects)),
+            []
+        );
     }
 }

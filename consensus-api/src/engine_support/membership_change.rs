@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use crate::{
-    CatchUp, Effects, Generation, Index, Membership, NodeId, Outcome, ProposalId, Refusal, Time, Timing,
+    CatchUp, Effects, Generation, Index, Membership, NodeId, Outcome, ProposalId, Refusal, Time,
+    Timing,
 };
 
 /// The state of the membership change that a leader is executing, if any (Ongaro's thesis, chapter 4).
@@ -32,7 +33,8 @@ struct Change {
     catch_up: Option<CatchUp>,
 }
 
-const CHANGE_IN_PROGRESS: &str = "another membership change is in progress; retry when it has completed";
+const CHANGE_IN_PROGRESS: &str =
+    "another membership change is in progress; retry when it has completed";
 
 impl MembershipChange {
     /// The rejection while another change is in progress that may take long.
@@ -40,8 +42,9 @@ impl MembershipChange {
     /// The temporary rejection while another change is about to complete. The node retries the request.
     pub const ENDING: Refusal = Refusal::NotYet(CHANGE_IN_PROGRESS);
     /// The rejection of a target with outgoing voters. The engine itself decides how long the old voters take part.
-    pub const OUTGOING: Refusal =
-        Refusal::Invalid("a membership is asked for without outgoing voters; the leader knows them");
+    pub const OUTGOING: Refusal = Refusal::Invalid(
+        "a membership is asked for without outgoing voters; the leader knows them",
+    );
 
     /// Validates a target membership, independently of the current membership.
     ///
@@ -49,10 +52,15 @@ impl MembershipChange {
     /// Returns [`Refusal::Invalid`] if `target` has no voters, or has outgoing voters.
     pub fn check_target(target: &Membership) -> Result<(), Refusal> {
         if target.voters().is_empty() {
-            let problem = "a cluster without voters could never decide anything again; name at least one";
+            let problem =
+                "a cluster without voters could never decide anything again; name at least one";
             return Err(Refusal::Invalid(problem));
         }
-        if target.is_joint() { Err(Self::OUTGOING) } else { Ok(()) }
+        if target.is_joint() {
+            Err(Self::OUTGOING)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns whether a change is in progress.
@@ -62,12 +70,16 @@ impl MembershipChange {
 
     /// Returns whether the target membership is appended and the request is still pending.
     pub fn is_written(&self) -> bool {
-        self.in_progress.as_ref().is_some_and(|change| change.catch_up.is_none())
+        self.in_progress
+            .as_ref()
+            .is_some_and(|change| change.catch_up.is_none())
     }
 
     /// Returns whether the change in progress alters the voters, which may take long. Other changes, such as of an address, finish quickly.
     pub fn changes_voters(&self, current: &Membership) -> bool {
-        self.in_progress.as_ref().is_some_and(|change| change.target.voters() != current.voters())
+        self.in_progress
+            .as_ref()
+            .is_some_and(|change| change.target.voters() != current.voters())
     }
 
     /// Handles a request to change the membership from `current` to `target`. Completes the request immediately if they are equal.
@@ -101,7 +113,11 @@ impl MembershipChange {
             respond(Outcome::Refused(Refusal::Invalid(problem)));
             return None;
         };
-        self.in_progress = Some(Box::new(Change { request, target, catch_up: Some(catch_up) }));
+        self.in_progress = Some(Box::new(Change {
+            request,
+            target,
+            catch_up: Some(catch_up),
+        }));
         with_learners
     }
 
@@ -124,9 +140,16 @@ impl MembershipChange {
         let progress = |member| {
             let (reached, contact) = progress(member)?;
             let applied = self.applied.iter().find(|(learner, _)| *learner == member);
-            Some((applied.map_or(reached, |(_, applied)| reached.min(*applied)), contact))
+            Some((
+                applied.map_or(reached, |(_, applied)| reached.min(*applied)),
+                contact,
+            ))
         };
-        self.in_progress.as_mut()?.catch_up.as_mut()?.find_late(at, limits, leader, progress)
+        self.in_progress
+            .as_mut()?
+            .catch_up
+            .as_mut()?
+            .find_late(at, limits, leader, progress)
     }
 
     /// Advances the change. Call this method when all entries appended for the change are committed.
@@ -155,7 +178,9 @@ impl MembershipChange {
             (Some(catch_up), Some(late)) => {
                 let former = catch_up.dismissed(current);
                 self.in_progress = None;
-                effects.proposals.push((request, Outcome::Refused(Refusal::NotCaughtUp(late))));
+                effects
+                    .proposals
+                    .push((request, Outcome::Refused(Refusal::NotCaughtUp(late))));
                 former.map(|former| (ProposalId::default(), former))
             }
             (Some(catch_up), None) if catch_up.have_caught_up() => {
@@ -168,7 +193,11 @@ impl MembershipChange {
 
     /// Records that this leader has appended the last entry of a change, which an earlier leader may have started.
     pub fn resume(&mut self, request: ProposalId, target: Membership) {
-        self.in_progress = Some(Box::new(Change { request, target, catch_up: None }));
+        self.in_progress = Some(Box::new(Change {
+            request,
+            target,
+            catch_up: None,
+        }));
     }
 
     /// Handles the loss of leadership, which ends a change in progress with [`Outcome::Unknown`].
@@ -176,10 +205,18 @@ impl MembershipChange {
     /// `is_resumed` states that the engine's entries carry the request ID and a later leader completes the change. In that case, a request
     /// whose target membership is already appended gets no outcome from this method.
     pub fn stop_leading<M>(&mut self, is_resumed: bool, effects: &mut Effects<M>) {
-        let Self { in_progress, removal, .. } = std::mem::take(self);
+        let Self {
+            in_progress,
+            removal,
+            ..
+        } = std::mem::take(self);
         let aborted = in_progress.filter(|change| !is_resumed || change.catch_up.is_some());
-        effects.proposals.extend(aborted.map(|change| (change.request, Outcome::Unknown)));
-        effects.proposals.extend(removal.map(|request| (request, Outcome::Completed)));
+        effects
+            .proposals
+            .extend(aborted.map(|change| (change.request, Outcome::Unknown)));
+        effects
+            .proposals
+            .extend(removal.map(|request| (request, Outcome::Completed)));
     }
 }
 
@@ -189,7 +226,11 @@ mod tests {
     use crate::Incarnation;
 
     const LEADER: NodeId = NodeId(1);
-    const REQUEST: ProposalId = ProposalId { node: NodeId(9), incarnation: Incarnation(9), sequence: 9 };
+    const REQUEST: ProposalId = ProposalId {
+        node: NodeId(9),
+        incarnation: Incarnation(9),
+        sequence: 9,
+    };
     const BEGIN: Time = Time(9_000_000_000);
 
     fn members(voters: &[u64], learners: &[u64]) -> Membership {
@@ -208,10 +249,18 @@ mod tests {
         /// Creates a leader that has accepted a request for `target` and appended the first membership, if any.
         fn requested(target: &Membership) -> Self {
             let (change, current) = (MembershipChange::default(), members(&[1, 2, 3], &[]));
-            let mut leader = Self { change, current, effects: Effects::new() };
+            let mut leader = Self {
+                change,
+                current,
+                effects: Effects::new(),
+            };
             let generation = Generation::new(3, LEADER);
             let (request, at) = ((REQUEST, target.clone()), (BEGIN, Index(100)));
-            let Leader { change, current, effects } = &mut leader;
+            let Leader {
+                change,
+                current,
+                effects,
+            } = &mut leader;
             let first = change.on_request(request, Ok(generation), current, at, effects);
             assert_eq!(leader.outcomes()[0], Outcome::Accepted(generation));
             leader.current = first.unwrap_or(leader.current);
@@ -220,14 +269,22 @@ mod tests {
 
         /// Calls `next_step`, and makes the returned membership current.
         fn step(&mut self, late: Option<NodeId>, is_settled: bool) -> Option<ProposalId> {
-            let (request, next) =
-                self.change.next_step(late, is_settled, (LEADER, &self.current), &mut self.effects)?;
+            let (request, next) = self.change.next_step(
+                late,
+                is_settled,
+                (LEADER, &self.current),
+                &mut self.effects,
+            )?;
             self.current = next;
             Some(request)
         }
 
         fn outcomes(&self) -> Vec<Outcome> {
-            self.effects.proposals.iter().map(|(_, outcome)| *outcome).collect()
+            self.effects
+                .proposals
+                .iter()
+                .map(|(_, outcome)| *outcome)
+                .collect()
         }
     }
 
@@ -237,35 +294,60 @@ mod tests {
         let mut leader = Leader::requested(&target);
         assert_eq!(leader.current, members(&[1, 2, 3], &[4]));
         assert!(leader.change.changes_voters(&leader.current) && !leader.change.is_written());
-        assert_eq!(leader.step(None, true), None, "node 4 has not caught up yet");
+        assert_eq!(
+            leader.step(None, true),
+            None,
+            "node 4 has not caught up yet"
+        );
         let (timing, timeout) = (Timing::default(), Duration::from_secs(60));
         let (at, reached) = ((BEGIN, Index(100)), |_| Some((Index(100), BEGIN)));
-        let late = leader.change.find_late(at, (&timing, timeout), (LEADER, &leader.current), reached);
+        let late =
+            leader
+                .change
+                .find_late(at, (&timing, timeout), (LEADER, &leader.current), reached);
         assert_eq!((late, leader.step(late, true)), (None, Some(REQUEST)));
-        assert_eq!((&leader.current, leader.change.is_written()), (&target, true));
+        assert_eq!(
+            (&leader.current, leader.change.is_written()),
+            (&target, true)
+        );
         assert_eq!(
             (leader.step(None, false), leader.outcomes().len()),
             (None, 1),
             "the membership is not in effect yet"
         );
-        assert_eq!((leader.step(None, true), leader.outcomes()[1]), (None, Outcome::Completed));
+        assert_eq!(
+            (leader.step(None, true), leader.outcomes()[1]),
+            (None, Outcome::Completed)
+        );
         assert!(!leader.change.is_in_progress());
     }
 
     #[test]
     fn change_with_late_voter_is_rolled_back() {
         let mut leader = Leader::requested(&members(&[1, 4], &[]));
-        assert_eq!(leader.step(Some(NodeId(4)), true), Some(ProposalId::default()));
+        assert_eq!(
+            leader.step(Some(NodeId(4)), true),
+            Some(ProposalId::default())
+        );
         assert_eq!(leader.current, members(&[1, 2, 3], &[]));
-        assert_eq!(leader.outcomes()[1..], [Outcome::Refused(Refusal::NotCaughtUp(NodeId(4)))]);
+        assert_eq!(
+            leader.outcomes()[1..],
+            [Outcome::Refused(Refusal::NotCaughtUp(NodeId(4)))]
+        );
         assert!(!leader.change.is_in_progress());
     }
 
     #[test]
     fn removed_leader_responds_after_stepping_down() {
         let mut leader = Leader::requested(&members(&[2, 3], &[]));
-        assert_eq!((leader.step(None, true), leader.step(None, true)), (Some(REQUEST), None));
-        assert_eq!((leader.change.is_in_progress(), leader.outcomes().len()), (false, 1));
+        assert_eq!(
+            (leader.step(None, true), leader.step(None, true)),
+            (Some(REQUEST), None)
+        );
+        assert_eq!(
+            (leader.change.is_in_progress(), leader.outcomes().len()),
+            (false, 1)
+        );
         leader.change.stop_leading(true, &mut leader.effects);
         leader.change.stop_leading(true, &mut leader.effects);
         assert_eq!(leader.outcomes()[1..], [Outcome::Completed]);
@@ -273,9 +355,12 @@ mod tests {
 
     #[test]
     fn stop_leading_reports_unknown_unless_change_is_resumed() {
-        for (is_written, is_resumed, has_outcome) in
-            [(false, true, true), (false, false, true), (true, true, false), (true, false, true)]
-        {
+        for (is_written, is_resumed, has_outcome) in [
+            (false, true, true),
+            (false, false, true),
+            (true, true, false),
+            (true, false, true),
+        ] {
             let mut leader = Leader::requested(&members(&[1, 2], &[]));
             if is_written {
                 leader.step(None, true);
@@ -299,14 +384,29 @@ mod tests {
         );
         assert!(MembershipChange::check_target(&members(&[], &[1])).is_err());
         let joint = Membership::new([NodeId(1)], [NodeId(2)], []).expect("two members");
-        assert_eq!(MembershipChange::check_target(&joint), Err(MembershipChange::OUTGOING));
+        assert_eq!(
+            MembershipChange::check_target(&joint),
+            Err(MembershipChange::OUTGOING)
+        );
         let many = |from: u64| (from..from + Membership::MEMBERS_MAX as u64).map(NodeId);
-        let current = Membership::new([LEADER], [], many(10_000)).expect("the learners are within the limit");
-        let (target, mut effects) =
-            (Membership::of_voters(many(1)).expect("the voters are within the limit"), Effects::<()>::new());
+        let current =
+            Membership::new([LEADER], [], many(10_000)).expect("the learners are within the limit");
+        let (target, mut effects) = (
+            Membership::of_voters(many(1)).expect("the voters are within the limit"),
+            Effects::<()>::new(),
+        );
         let (mut change, at) = (MembershipChange::default(), (BEGIN, Index(1)));
-        let refused = change.on_request((REQUEST, target), Ok(Generation::ZERO), &current, at, &mut effects);
+        let refused = change.on_request(
+            (REQUEST, target),
+            Ok(Generation::ZERO),
+            &current,
+            at,
+            &mut effects,
+        );
         assert!(refused.is_none() && !change.is_in_progress());
-        assert!(matches!(effects.proposals[..], [_, (REQUEST, Outcome::Refused(Refusal::Invalid(_)))]));
+        assert!(matches!(
+            effects.proposals[..],
+            [_, (REQUEST, Outcome::Refused(Refusal::Invalid(_)))]
+        ));
     }
 }

@@ -59,22 +59,35 @@ impl ReadQueue {
         if mutated("reads/number-used-twice") {
             self.newest.0 = self.newest.0.saturating_sub(1).max(1);
         }
-        self.waiting.push_back(PendingRead { id, round: self.newest, index });
+        self.waiting.push_back(PendingRead {
+            id,
+            round: self.newest,
+            index,
+        });
     }
 
     /// Starts a heartbeat round for the lease at `now`. An echo of the round proves that the peer followed no other leader until `now`.
     /// Rounds older than `max_age` are dropped, and no longer prove a lease.
     pub fn begin_round(&mut self, now: Time, max_age: Duration) {
         self.newest.0 += 1;
-        self.lease_rounds.push_back((self.newest, UnhashedTime(now)));
-        while self.lease_rounds.front().is_some_and(|(_, at)| now.since(at.0) >= max_age) {
+        self.lease_rounds
+            .push_back((self.newest, UnhashedTime(now)));
+        while self
+            .lease_rounds
+            .front()
+            .is_some_and(|(_, at)| now.since(at.0) >= max_age)
+        {
             self.lease_rounds.pop_front();
         }
     }
 
     /// Returns the start time of the newest lease round at or below `echoed`, the number that a quorum has echoed.
     pub fn round_began(&self, echoed: ReadRound) -> Option<Time> {
-        self.lease_rounds.iter().rev().find(|(round, _)| *round <= echoed).map(|(_, at)| at.0)
+        self.lease_rounds
+            .iter()
+            .rev()
+            .find(|(round, _)| *round <= echoed)
+            .map(|(_, at)| at.0)
     }
 
     /// Returns whether a quorum's echo of `echoed` proves a lease: the round *began* less than `lease` ago, so the quorum still rejects
@@ -82,12 +95,15 @@ impl ReadQueue {
     ///
     /// The age is measured from the start of the round to the time of the current step, so a pause of this process only shortens the lease.
     pub fn proves_lease(&self, echoed: ReadRound, now: Time, lease: Duration) -> bool {
-        self.round_began(echoed).is_some_and(|began| now.since(began) < lease)
+        self.round_began(echoed)
+            .is_some_and(|began| now.since(began) < lease)
     }
 
     /// Returns whether the waiting reads need a new round of messages.
     pub fn is_round_due(&self) -> bool {
-        self.waiting.back().is_some_and(|read| read.round > self.confirmed.max(self.sent))
+        self.waiting
+            .back()
+            .is_some_and(|read| read.round > self.confirmed.max(self.sent))
     }
 
     /// Records that `round` or a higher number was sent to a quorum.
@@ -117,18 +133,34 @@ impl ReadQueue {
 
     /// Rejects all pending reads, because this member is no longer the leader.
     pub fn refuse_all<M>(&mut self, effects: &mut Effects<M>) {
-        effects.reads.extend(self.waiting.drain(..).map(|read| (read.id, Err(Refusal::NotLeader))));
+        effects.reads.extend(
+            self.waiting
+                .drain(..)
+                .map(|read| (read.id, Err(Refusal::NotLeader))),
+        );
     }
 
     /// Asserts the queue's invariants, including that no read index is below `index_min`. Returns the number of invariants checked.
     pub fn check(&self, index_min: Index) -> u64 {
-        assert!(self.sent <= self.newest, "no read round is sent before it has begun");
-        assert!(self.confirmed <= self.newest, "only reads that have begun are confirmed");
+        assert!(
+            self.sent <= self.newest,
+            "no read round is sent before it has begun"
+        );
+        assert!(
+            self.confirmed <= self.newest,
+            "only reads that have begun are confirmed"
+        );
         let mut invariants = 2;
         let mut earlier = None;
         for read in &self.waiting {
-            assert!(earlier < Some((read.round, read.index)), "reads wait in order");
-            assert!(read.index >= index_min, "no read index is below the leader's first entry");
+            assert!(
+                earlier < Some((read.round, read.index)),
+                "reads wait in order"
+            );
+            assert!(
+                read.index >= index_min,
+                "no read index is below the leader's first entry"
+            );
             earlier = Some((read.round, read.index));
             invariants += 2;
         }
@@ -137,8 +169,14 @@ impl ReadQueue {
 
     /// Asserts the invariants of a step from `before` to `after` within a leader's term. Returns the number of invariants checked.
     pub fn check_step(before: &Self, after: &Self) -> u64 {
-        assert!(before.newest <= after.newest, "read round numbers are never reused");
-        assert!(before.confirmed <= after.confirmed, "the confirmed read round never decreases");
+        assert!(
+            before.newest <= after.newest,
+            "read round numbers are never reused"
+        );
+        assert!(
+            before.confirmed <= after.confirmed,
+            "the confirmed read round never decreases"
+        );
         2
     }
 }
@@ -152,8 +190,9 @@ mod tests {
         let mut effects = Effects::<()>::new();
         reads.answer(ReadRound(echoed), Index(commit), &mut effects);
         assert!(reads.check(Index(1)) >= 2 && ReadQueue::check_step(&before, reads) == 2);
-        let answer =
-            |(id, answer): (ReadId, Result<Index, Refusal>)| (id.0, answer.map_or(0, |index| index.0));
+        let answer = |(id, answer): (ReadId, Result<Index, Refusal>)| {
+            (id.0, answer.map_or(0, |index| index.0))
+        };
         effects.reads.into_iter().map(answer).collect()
     }
 
@@ -165,7 +204,11 @@ mod tests {
         reads.push(ReadId(8), Index(4));
         assert_eq!(completed_reads(&mut reads, 0, 4), []);
         assert_eq!(completed_reads(&mut reads, sent.0, 4), [(7, 4)]);
-        assert_eq!(completed_reads(&mut reads, sent.0, 9), [], "the same echo, again");
+        assert_eq!(
+            completed_reads(&mut reads, sent.0, 9),
+            [],
+            "the same echo, again"
+        );
         assert_eq!(completed_reads(&mut reads, sent.0 + 1, 9), [(8, 4)]);
         assert!(reads.is_empty());
     }
@@ -191,7 +234,10 @@ mod tests {
         assert_eq!(completed_reads(&mut reads, 1, 1), [(1, 1)]);
         assert!(reads.is_round_due());
         reads.was_asked(ReadRound(0));
-        assert!(reads.is_round_due(), "an earlier round does not cover the new read");
+        assert!(
+            reads.is_round_due(),
+            "an earlier round does not cover the new read"
+        );
         reads.was_asked(reads.newest());
         assert_eq!(completed_reads(&mut reads, 2, 1), [(2, 1)]);
         assert!(!reads.is_round_due());
@@ -215,11 +261,25 @@ mod tests {
         for at in 1..=3 {
             reads.begin_round(Time::ZERO + second * at, second * 2);
         }
-        assert_eq!(reads.round_began(ReadRound(3)), Some(Time::ZERO + second * 3));
-        assert_eq!(reads.round_began(ReadRound(2)), Some(Time::ZERO + second * 2));
-        assert_eq!(reads.round_began(ReadRound(1)), None, "too old to prove anything");
-        let holds = |echoed, at| reads.proves_lease(ReadRound(echoed), Time::ZERO + second * at, second);
-        assert_eq!([holds(3, 3), holds(3, 4), holds(2, 3), holds(1, 2)], [true, false, false, false]);
+        assert_eq!(
+            reads.round_began(ReadRound(3)),
+            Some(Time::ZERO + second * 3)
+        );
+        assert_eq!(
+            reads.round_began(ReadRound(2)),
+            Some(Time::ZERO + second * 2)
+        );
+        assert_eq!(
+            reads.round_began(ReadRound(1)),
+            None,
+            "too old to prove anything"
+        );
+        let holds =
+            |echoed, at| reads.proves_lease(ReadRound(echoed), Time::ZERO + second * at, second);
+        assert_eq!(
+            [holds(3, 3), holds(3, 4), holds(2, 3), holds(1, 2)],
+            [true, false, false, false]
+        );
     }
 
     #[test]

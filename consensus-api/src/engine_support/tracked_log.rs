@@ -7,8 +7,8 @@ use std::hash::{Hash, Hasher};
 
 use crate::mutation::mutated;
 use crate::{
-    Effects, Entry, Generation, Index, Invariants, LogSummary, Membership, Op, Run, SnapshotMark, Time,
-    Timing, UnhashedTime, WriteSeq,
+    Effects, Entry, Generation, Index, Invariants, LogSummary, Membership, Op, Run, SnapshotMark,
+    Time, Timing, UnhashedTime, WriteSeq,
 };
 
 /// An engine's view of its log: a [`LogSummary`] and the index up to which the log is durable.
@@ -43,7 +43,12 @@ impl TrackedLog {
         summary.hard_state = None; // the engine keeps it decoded
         summary.watermark = summary.watermark.min(commit);
         let durable = summary.last();
-        Self { summary, durable, pending: VecDeque::new(), has_new_writes: false }
+        Self {
+            summary,
+            durable,
+            pending: VecDeque::new(),
+            has_new_writes: false,
+        }
     }
 
     /// Returns the index of the last entry, or of the last compacted entry if the log is empty.
@@ -85,12 +90,28 @@ impl TrackedLog {
     ///
     /// # Errors
     /// Returns a message if the membership entry cannot be decoded.
-    pub fn membership_as_of(&self, index: Index, initial: &Membership) -> Result<Membership, String> {
-        if let Some(entry) = self.memberships().iter().rev().find(|entry| entry.index <= index) {
-            return Membership::decode(&entry.body)
-                .map_err(|error| format!("the membership in entry {} cannot be read: {error}", entry.index));
+    pub fn membership_as_of(
+        &self,
+        index: Index,
+        initial: &Membership,
+    ) -> Result<Membership, String> {
+        if let Some(entry) = self
+            .memberships()
+            .iter()
+            .rev()
+            .find(|entry| entry.index <= index)
+        {
+            return Membership::decode(&entry.body).map_err(|error| {
+                format!(
+                    "the membership in entry {} cannot be read: {error}",
+                    entry.index
+                )
+            });
         }
-        Ok(self.snapshot().map_or(initial, |mark| &mark.membership).clone())
+        Ok(self
+            .snapshot()
+            .map_or(initial, |mark| &mark.membership)
+            .clone())
     }
 
     /// Returns the generation of the entry at `index`, if the log holds it or was compacted exactly up to it.
@@ -122,7 +143,11 @@ impl TrackedLog {
         let last = self.last();
         match self.pending.back_mut() {
             Some(pending) if pending.seq == seq => pending.last = last,
-            _ => self.pending.push_back(PendingWrite { seq, last, since: UnhashedTime(now) }),
+            _ => self.pending.push_back(PendingWrite {
+                seq,
+                last,
+                since: UnhashedTime(now),
+            }),
         }
         seq
     }
@@ -139,8 +164,18 @@ impl TrackedLog {
     }
 
     /// Records the snapshot `mark`, and removes the entries up to `upto`. Later entries remain (TigerBeetle PR #364 lost a suffix here).
-    pub fn compact<M>(&mut self, now: Time, mark: SnapshotMark, upto: Index, effects: &mut Effects<M>) {
-        let generation = if upto == mark.index { Some(mark.generation) } else { self.generation_at(upto) };
+    pub fn compact<M>(
+        &mut self,
+        now: Time,
+        mark: SnapshotMark,
+        upto: Index,
+        effects: &mut Effects<M>,
+    ) {
+        let generation = if upto == mark.index {
+            Some(mark.generation)
+        } else {
+            self.generation_at(upto)
+        };
         if mark.index > self.snapshot_index() {
             self.write(now, Op::SnapshotMark(mark), effects);
         }
@@ -159,7 +194,10 @@ impl TrackedLog {
         (mark, keep_from): (SnapshotMark, Index),
         effects: &mut Effects<M>,
     ) {
-        assert!(mark.index <= commit, "a snapshot covers only committed entries");
+        assert!(
+            mark.index <= commit,
+            "a snapshot covers only committed entries"
+        );
         let upto = keep_from.prev().min(mark.index);
         self.compact(now, mark, upto, effects);
     }
@@ -197,11 +235,17 @@ impl TrackedLog {
 
     /// Asserts the invariants of the pending writes and the durable index.
     pub fn check(&self, invariants: &mut Invariants) {
-        invariants.hold(self.durable <= self.last(), "the durable index does not exceed the last index");
+        invariants.hold(
+            self.durable <= self.last(),
+            "the durable index does not exceed the last index",
+        );
         let mut newest = None;
         for pending in &self.pending {
             invariants.hold(newest < Some(pending.seq), "writes become durable in order");
-            invariants.hold(pending.last <= self.last(), "a write covers no more than the log");
+            invariants.hold(
+                pending.last <= self.last(),
+                "a write covers no more than the log",
+            );
             newest = Some(pending.seq);
         }
     }
@@ -231,8 +275,13 @@ mod tests {
     }
 
     /// Writes `ops` as a single batch at [`Time::ZERO`].
-    fn write(log: &mut TrackedLog, effects: &mut Effects<()>, ops: impl IntoIterator<Item = Op>) -> WriteSeq {
-        ops.into_iter().for_each(|op| _ = log.write(Time::ZERO, op, effects));
+    fn write(
+        log: &mut TrackedLog,
+        effects: &mut Effects<()>,
+        ops: impl IntoIterator<Item = Op>,
+    ) -> WriteSeq {
+        ops.into_iter()
+            .for_each(|op| _ = log.write(Time::ZERO, op, effects));
         effects.take_batch().expect("something was written").0
     }
 
@@ -240,8 +289,11 @@ mod tests {
     fn late_completion_of_overwritten_write_is_not_durable() {
         let (mut log, mut effects) = (empty(), Effects::new());
         let replaced = write(&mut log, &mut effects, noops(1..=5));
-        let later =
-            write(&mut log, &mut effects, [Op::TruncateFrom(Index(3))].into_iter().chain(noops(3..=4)));
+        let later = write(
+            &mut log,
+            &mut effects,
+            [Op::TruncateFrom(Index(3))].into_iter().chain(noops(3..=4)),
+        );
         log.made_durable(replaced);
         assert_eq!((log.durable(), log.last()), (Index(2), Index(4)));
         log.made_durable(later);
@@ -266,7 +318,10 @@ mod tests {
         let (mut log, mut effects) = (empty(), Effects::<()>::new());
         write(&mut log, &mut effects, noops(1..=99));
         log.write_watermark(Index(63), &mut effects);
-        assert!(effects.is_empty(), "the commit index has advanced by less than 64");
+        assert!(
+            effects.is_empty(),
+            "the commit index has advanced by less than 64"
+        );
         log.write_watermark(Index(64), &mut effects);
         assert!(effects.is_empty(), "nothing was written since");
         write(&mut log, &mut effects, noops(100..=100));
@@ -279,23 +334,48 @@ mod tests {
         let (mut log, mut effects) = (empty(), Effects::<()>::new());
         write(&mut log, &mut effects, noops(1..=9));
         let members = |id| Membership::of_voters([NodeId(id)]).expect("the membership is valid");
-        let mark =
-            |index| SnapshotMark { index: Index(index), generation: GENERATION, membership: members(index) };
+        let mark = |index| SnapshotMark {
+            index: Index(index),
+            generation: GENERATION,
+            membership: members(index),
+        };
         log.compact(Time::ZERO, mark(6), Index(4), &mut effects);
         log.compact(Time::ZERO, mark(5), Index(3), &mut effects);
-        assert_eq!((log.snapshot_index(), log.compacted(), log.last()), (Index(6), Index(4), Index(9)));
+        assert_eq!(
+            (log.snapshot_index(), log.compacted(), log.last()),
+            (Index(6), Index(4), Index(9))
+        );
         let ops = effects.take_batch().expect("a snapshot").1.into_ops().len();
         assert_eq!(ops, 2, "the older snapshot changed nothing");
 
         assert_eq!(log.membership_as_of(Index(9), &members(1)), Ok(members(6)));
-        assert_eq!(empty().membership_as_of(Index(9), &members(1)), Ok(members(1)));
-        let entry = |body| Entry::new(EntryKind::Membership, 0, ProposalId::default(), LogTime::ZERO, body);
+        assert_eq!(
+            empty().membership_as_of(Index(9), &members(1)),
+            Ok(members(1))
+        );
+        let entry = |body| {
+            Entry::new(
+                EntryKind::Membership,
+                0,
+                ProposalId::default(),
+                LogTime::ZERO,
+                body,
+            )
+        };
         for (index, body) in [(10, members(7).encode()), (11, "no membership".into())] {
-            log.write(Time::ZERO, Op::Put(Entry { index: Index(index), ..entry(body) }), &mut effects);
+            log.write(
+                Time::ZERO,
+                Op::Put(Entry {
+                    index: Index(index),
+                    ..entry(body)
+                }),
+                &mut effects,
+            );
         }
         assert_eq!(log.membership_as_of(Index(10), &members(1)), Ok(members(7)));
         assert!(
-            log.membership_as_of(Index(11), &members(1)).is_err_and(|problem| problem.contains("entry 11"))
+            log.membership_as_of(Index(11), &members(1))
+                .is_err_and(|problem| problem.contains("entry 11"))
         );
     }
 }

@@ -28,8 +28,9 @@ impl TransferRequest {
         "the successor did not take over in time, and this node continues to lead; ask again",
     );
     /// The failure when the target is no longer a voter.
-    pub const LOST_VOTE: Refusal =
-        Refusal::Invalid("the successor has lost its vote meanwhile, and this node continues to lead");
+    pub const LOST_VOTE: Refusal = Refusal::Invalid(
+        "the successor has lost its vote meanwhile, and this node continues to lead",
+    );
 
     /// Creates a request with the ID `request` to transfer leadership to `to`, or to any voter if `to` is `None`.
     pub const fn new(request: ProposalId, to: Option<NodeId>) -> Self {
@@ -51,7 +52,9 @@ impl TransferRequest {
                 "no other voter that could lead has answered lately; ask again in a moment",
             )),
             Some(transfer_target) if is_voter(transfer_target) => Ok(transfer_target),
-            Some(_) => Err(Refusal::Invalid("only a voter can lead, and that node is not a voter")),
+            Some(_) => Err(Refusal::Invalid(
+                "only a voter can lead, and that node is not a voter",
+            )),
         }
     }
 
@@ -90,7 +93,11 @@ impl TransferRequest {
         let is_requested_leader = leader != this && self.to.is_none_or(|to| to == leader);
         let another = Refusal::Invalid("another member was elected; ask again");
         self.respond(
-            if is_requested_leader { Outcome::Completed } else { Outcome::Refused(another) },
+            if is_requested_leader {
+                Outcome::Completed
+            } else {
+                Outcome::Refused(another)
+            },
             effects,
         );
     }
@@ -109,14 +116,22 @@ mod tests {
     const GENERATION: Generation = Generation::new(3, THIS);
 
     fn requested(to: Option<u64>) -> TransferRequest {
-        let request = ProposalId { node: NodeId(9), incarnation: Incarnation(9), sequence: 9 };
+        let request = ProposalId {
+            node: NodeId(9),
+            incarnation: Incarnation(9),
+            sequence: 9,
+        };
         TransferRequest::new(request, to.map(NodeId))
     }
 
     fn outcomes(respond: impl FnOnce(&mut Effects<()>)) -> Vec<Outcome> {
         let mut effects = Effects::new();
         respond(&mut effects);
-        effects.proposals.into_iter().map(|(_, outcome)| outcome).collect()
+        effects
+            .proposals
+            .into_iter()
+            .map(|(_, outcome)| outcome)
+            .collect()
     }
 
     fn refusal(outcomes: &[Outcome]) -> String {
@@ -140,7 +155,8 @@ mod tests {
                 .is_err_and(|reason| reason.contains("no other voter that could lead"))
         );
         assert!(
-            transfer_target(Some(4), Some(2)).is_err_and(|reason| reason.contains("only a voter can lead"))
+            transfer_target(Some(4), Some(2))
+                .is_err_and(|reason| reason.contains("only a voter can lead"))
         );
 
         let begin = |transfer_target| {
@@ -153,7 +169,10 @@ mod tests {
         let accepted = Outcome::Accepted(GENERATION);
         assert_eq!(begin(Ok(NodeId(2))), (Some(NodeId(2)), vec![accepted]));
         assert_eq!(begin(Ok(THIS)), (None, vec![accepted, Outcome::Completed]));
-        assert_eq!(begin(Err(Refusal::NotLeader)), (None, vec![Outcome::Refused(Refusal::NotLeader)]));
+        assert_eq!(
+            begin(Err(Refusal::NotLeader)),
+            (None, vec![Outcome::Refused(Refusal::NotLeader)])
+        );
     }
 
     #[test]

@@ -61,8 +61,15 @@ impl Window {
     /// Frees the frames that lie within `first ..= last`. Earlier frames stay in flight.
     pub fn free_range(&mut self, first: Index, last: Index) {
         let start = self.frames.partition_point(|frame| frame.first < first);
-        let end = self.frames.partition_point(|frame| frame.last <= last).max(start);
-        self.bytes -= self.frames.drain(start..end).map(|frame| frame.bytes).sum::<usize>();
+        let end = self
+            .frames
+            .partition_point(|frame| frame.last <= last)
+            .max(start);
+        self.bytes -= self
+            .frames
+            .drain(start..end)
+            .map(|frame| frame.bytes)
+            .sum::<usize>();
     }
 
     #[doc(hidden)]
@@ -82,7 +89,10 @@ impl Window {
 
     /// Asserts that the window respects `limits`. Returns the number of invariants checked.
     pub fn check(&self, limits: &FlowLimits) -> u64 {
-        assert!(self.frames.len() <= limits.inflight_frames_max, "the frames in flight are within the limit");
+        assert!(
+            self.frames.len() <= limits.inflight_frames_max,
+            "the frames in flight are within the limit"
+        );
         let bytes: usize = self.frames.iter().map(|frame| frame.bytes).sum();
         assert!(bytes == self.bytes, "every byte in flight is counted once");
         let newest = self.frames.back().map_or(0, |frame| frame.bytes);
@@ -102,7 +112,10 @@ impl FlowLimits {
     pub fn check(&self) -> Result<(), StartError> {
         if self.inflight_frames_max == 0 || self.inflight_bytes_max == 0 {
             let problem = "must be greater than zero, or nothing is ever sent";
-            return Err(StartError::Options { field: "flow", problem });
+            return Err(StartError::Options {
+                field: "flow",
+                problem,
+            });
         }
         Ok(())
     }

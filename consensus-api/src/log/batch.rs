@@ -58,7 +58,9 @@ pub struct Batch {
 impl Batch {
     /// Creates an empty batch.
     pub const fn new() -> Self {
-        Self { ops: SmallVec::new_const() }
+        Self {
+            ops: SmallVec::new_const(),
+        }
     }
 
     /// Returns the changes, in the order in which they take effect.
@@ -83,7 +85,16 @@ impl Batch {
 
     /// Returns the size of the batch's entries as records, in bytes. A storage may need less space.
     pub fn entry_bytes(&self) -> usize {
-        self.ops.iter().map(|op| if let Op::Put(entry) = op { entry.record_len() } else { 0 }).sum()
+        self.ops
+            .iter()
+            .map(|op| {
+                if let Op::Put(entry) = op {
+                    entry.record_len()
+                } else {
+                    0
+                }
+            })
+            .sum()
     }
 
     /// Appends a change, and drops the changes that it supersedes: an older hard state, a lower watermark, or truncated entries. A
@@ -97,7 +108,8 @@ impl Batch {
                 false
             }),
             Op::TruncateFrom(from) => {
-                self.ops.retain(|old| !matches!(old, Op::Put(entry) if entry.index >= *from));
+                self.ops
+                    .retain(|old| !matches!(old, Op::Put(entry) if entry.index >= *from));
             }
             Op::Put(_) | Op::Compact { .. } | Op::SnapshotMark(_) => {}
         }
@@ -117,7 +129,9 @@ impl Batch {
 impl FromIterator<Op> for Batch {
     fn from_iter<I: IntoIterator<Item = Op>>(ops: I) -> Self {
         let ops = ops.into_iter();
-        let mut batch = Self { ops: SmallVec::with_capacity(ops.size_hint().0) };
+        let mut batch = Self {
+            ops: SmallVec::with_capacity(ops.size_hint().0),
+        };
         ops.for_each(|op| batch.push(op));
         batch
     }

@@ -25,14 +25,20 @@ impl ChangePosition {
 
     /// Returns the first position after the entry `index`.
     pub const fn after_entry(index: Index) -> Self {
-        Self { index: index.next(), offset: 0 }
+        Self {
+            index: index.next(),
+            offset: 0,
+        }
     }
 
     /// Returns the first position after this position.
     #[must_use]
     pub const fn next(self) -> Self {
         match self.offset.checked_add(1) {
-            Some(offset) => Self { index: self.index, offset },
+            Some(offset) => Self {
+                index: self.index,
+                offset,
+            },
             None => Self::after_entry(self.index),
         }
     }
@@ -40,7 +46,10 @@ impl ChangePosition {
 
 impl From<ApplyContext> for ChangePosition {
     fn from(at: ApplyContext) -> Self {
-        Self { index: at.index, offset: at.offset }
+        Self {
+            index: at.index,
+            offset: at.offset,
+        }
     }
 }
 
@@ -62,9 +71,15 @@ impl FromStr for ChangePosition {
 
     fn from_str(text: &str) -> Result<Self, ParsePositionError> {
         let parse = |(index, offset): (&str, &str)| {
-            Some(Self { index: Index(index.parse().ok()?), offset: offset.parse().ok()? })
+            Some(Self {
+                index: Index(index.parse().ok()?),
+                offset: offset.parse().ok()?,
+            })
         };
-        text.trim().split_once('.').and_then(parse).ok_or_else(|| ParsePositionError(text.to_owned()))
+        text.trim()
+            .split_once('.')
+            .and_then(parse)
+            .ok_or_else(|| ParsePositionError(text.to_owned()))
     }
 }
 
@@ -91,10 +106,18 @@ impl FromStr for ChangeCursor {
 
     fn from_str(text: &str) -> Result<Self, ParsePositionError> {
         let parse = |(position, digits): (&str, &str)| {
-            let id = u128::from_str_radix(digits, 16).ok().filter(|_| digits.len() == 32)?;
-            Some(Self { cluster: ClusterId(id.to_be_bytes()), position: position.parse().ok()? })
+            let id = u128::from_str_radix(digits, 16)
+                .ok()
+                .filter(|_| digits.len() == 32)?;
+            Some(Self {
+                cluster: ClusterId(id.to_be_bytes()),
+                position: position.parse().ok()?,
+            })
         };
-        text.trim().split_once('@').and_then(parse).ok_or_else(|| ParsePositionError(text.to_owned()))
+        text.trim()
+            .split_once('@')
+            .and_then(parse)
+            .ok_or_else(|| ParsePositionError(text.to_owned()))
     }
 }
 

@@ -5,7 +5,8 @@ use std::fmt;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::{
-    Generation, Incarnation, Index, LogTime, NodeId, Payload, PayloadError, RecordError, SessionOp, record,
+    Generation, Incarnation, Index, LogTime, NodeId, Payload, PayloadError, RecordError, SessionOp,
+    record,
 };
 
 /// The ID that the proposing node assigns to an entry, unique across all nodes and incarnations. The node uses the ID to recognize the
@@ -86,7 +87,13 @@ pub struct Entry {
 
 impl Entry {
     /// Creates an entry and computes its checksum. `generation` and `index` are 0 until an engine accepts the entry.
-    pub fn new(kind: EntryKind, count: u32, proposal: ProposalId, time: LogTime, body: Bytes) -> Self {
+    pub fn new(
+        kind: EntryKind,
+        count: u32,
+        proposal: ProposalId,
+        time: LogTime,
+        body: Bytes,
+    ) -> Self {
         let mut entry = Self {
             generation: Generation::ZERO,
             index: Index::ZERO,
@@ -104,7 +111,13 @@ impl Entry {
 
     /// Creates a no-op entry at the given log position.
     pub fn noop(generation: Generation, index: Index) -> Self {
-        let mut entry = Self::new(EntryKind::Noop, 0, ProposalId::default(), LogTime::ZERO, Bytes::new());
+        let mut entry = Self::new(
+            EntryKind::Noop,
+            0,
+            ProposalId::default(),
+            LogTime::ZERO,
+            Bytes::new(),
+        );
         entry.generation = generation;
         entry.index = index;
         entry
@@ -118,7 +131,11 @@ impl Entry {
     /// Returns an iterator over the commands, which is empty for kinds without commands. In a [`Sessions`](EntryKind::Sessions) entry, each
     /// command is prefixed with its [`SessionOp`].
     pub fn commands(&self) -> Commands {
-        let remaining = if self.kind.has_commands() { self.count } else { 0 };
+        let remaining = if self.kind.has_commands() {
+            self.count
+        } else {
+            0
+        };
         Commands::new(remaining, self.body.clone())
     }
 }
@@ -127,7 +144,13 @@ impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}@{:?} {:?}", self.index, self.generation, self.kind)?;
         if self.kind.has_commands() {
-            write!(f, " x{} ({} B, proposal {})", self.count, self.body.len(), self.proposal.sequence)?;
+            write!(
+                f,
+                " x{} ({} B, proposal {})",
+                self.count,
+                self.body.len(),
+                self.proposal.sequence
+            )?;
         }
         Ok(())
     }
@@ -165,13 +188,18 @@ impl Iterator for Commands {
 impl Commands {
     /// Creates an iterator over the first `count` commands in `body`.
     pub const fn new(count: u32, body: Bytes) -> Self {
-        Self { remaining: count, body }
+        Self {
+            remaining: count,
+            body,
+        }
     }
 
     /// Ends the iteration, and returns the error for a truncated body.
     fn fail_truncated(&mut self) -> RecordError {
         let left = std::mem::take(&mut self.remaining);
-        RecordError::Body { commands_missing: left + 1 }
+        RecordError::Body {
+            commands_missing: left + 1,
+        }
     }
 
     /// Appends one command to a body under construction.
@@ -189,12 +217,19 @@ impl Commands {
     ///
     /// # Errors
     /// Returns [`PayloadError`] if the command cannot be encoded or is too large for any entry; the body is unchanged.
-    pub fn push_payload(body: &mut BytesMut, command: &impl Payload) -> Result<usize, PayloadError> {
+    pub fn push_payload(
+        body: &mut BytesMut,
+        command: &impl Payload,
+    ) -> Result<usize, PayloadError> {
         let start = body.len();
         body.put_u32_le(0);
         let encoded = command.encode(body).and_then(|()| {
-            let (_, tail) = body.split_at_mut_checked(start).ok_or_else(shrunk_buffer_error)?;
-            let (head, bytes) = tail.split_first_chunk_mut::<4>().ok_or_else(shrunk_buffer_error)?;
+            let (_, tail) = body
+                .split_at_mut_checked(start)
+                .ok_or_else(shrunk_buffer_error)?;
+            let (head, bytes) = tail
+                .split_first_chunk_mut::<4>()
+                .ok_or_else(shrunk_buffer_error)?;
             let len = checked_len(bytes.len()).map_err(|error| PayloadError(error.to_string()))?;
             *head = len.to_le_bytes();
             Ok(bytes.len())
@@ -209,7 +244,11 @@ impl Commands {
     ///
     /// # Errors
     /// Returns the same errors as [`push`](Self::push).
-    pub fn push_in_session(body: &mut BytesMut, op: &SessionOp, command: &[u8]) -> Result<(), RecordError> {
+    pub fn push_in_session(
+        body: &mut BytesMut,
+        op: &SessionOp,
+        command: &[u8],
+    ) -> Result<(), RecordError> {
         let mut head = [0; SessionOp::BYTES_MAX];
         let mut rest = &mut head[..];
         op.encode(&mut rest);
@@ -224,10 +263,17 @@ impl Commands {
 
 /// Returns the error for an `encode` implementation that shortened the buffer.
 fn shrunk_buffer_error() -> PayloadError {
-    PayloadError("`Payload::encode` removed bytes from its output buffer; it must only append".to_owned())
+    PayloadError(
+        "`Payload::encode` removed bytes from its output buffer; it must only append".to_owned(),
+    )
 }
 
 fn checked_len(bytes: usize) -> Result<u32, RecordError> {
-    let fits = u32::try_from(bytes).ok().filter(|_| bytes + 4 <= record::BODY_BYTES_MAX);
-    fits.ok_or(RecordError::TooLarge { bytes, bytes_max: record::BODY_BYTES_MAX })
+    let fits = u32::try_from(bytes)
+        .ok()
+        .filter(|_| bytes + 4 <= record::BODY_BYTES_MAX);
+    fits.ok_or(RecordError::TooLarge {
+        bytes,
+        bytes_max: record::BODY_BYTES_MAX,
+    })
 }

@@ -19,7 +19,10 @@ pub struct SessionId {
 
 impl From<ApplyContext> for SessionId {
     fn from(at: ApplyContext) -> Self {
-        Self { index: at.index, offset: at.offset }
+        Self {
+            index: at.index,
+            offset: at.offset,
+        }
     }
 }
 
@@ -78,7 +81,11 @@ impl SessionOp {
                 out.put_u8(1);
                 out.put_u64_le(idle_max_ms);
             }
-            Self::Command { session, sequence, acknowledged } => {
+            Self::Command {
+                session,
+                sequence,
+                acknowledged,
+            } => {
                 out.put_u8(2);
                 put_session(session, out);
                 out.put_u64_le(sequence);
@@ -96,22 +103,29 @@ impl SessionOp {
     /// # Errors
     /// Returns a [`PayloadError`] if the bytes do not begin with a valid header.
     pub fn decode(from: &mut Bytes) -> Result<Self, PayloadError> {
-        let cut_short =
-            |_: TryGetError| PayloadError("the session's part of a command is cut short".to_owned());
+        let cut_short = |_: TryGetError| {
+            PayloadError("the session's part of a command is cut short".to_owned())
+        };
         let mut decode = || {
             Ok(match from.try_get_u8()? {
-                1 => Some(Self::Open { idle_max_ms: from.try_get_u64_le()? }),
+                1 => Some(Self::Open {
+                    idle_max_ms: from.try_get_u64_le()?,
+                }),
                 2 => Some(Self::Command {
                     session: get_session(from)?,
                     sequence: from.try_get_u64_le()?,
                     acknowledged: from.try_get_u64_le()?,
                 }),
-                3 => Some(Self::Close { session: get_session(from)? }),
+                3 => Some(Self::Close {
+                    session: get_session(from)?,
+                }),
                 _ => None,
             })
         };
         let op = decode().map_err(cut_short)?;
-        op.ok_or_else(|| PayloadError("the session's part of a command is of an unknown kind".to_owned()))
+        op.ok_or_else(|| {
+            PayloadError("the session's part of a command is of an unknown kind".to_owned())
+        })
     }
 }
 
@@ -121,5 +135,8 @@ fn put_session(session: SessionId, out: &mut impl BufMut) {
 }
 
 fn get_session(from: &mut Bytes) -> Result<SessionId, TryGetError> {
-    Ok(SessionId { index: Index(from.try_get_u64_le()?), offset: from.try_get_u32_le()? })
+    Ok(SessionId {
+        index: Index(from.try_get_u64_le()?),
+        offset: from.try_get_u32_le()?,
+    })
 }

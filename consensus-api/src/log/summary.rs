@@ -71,12 +71,16 @@ impl LogSummary {
 
     /// Returns the last index that the newest snapshot covers, or 0 without a snapshot.
     pub fn snapshot_index(&self) -> Index {
-        self.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index)
+        self.snapshot
+            .as_ref()
+            .map_or(Index::ZERO, |mark| mark.index)
     }
 
     /// Returns the generation of the entry at [`last`](Self::last).
     pub fn last_generation(&self) -> Generation {
-        self.runs.last().map_or(self.compacted_generation, |run| run.generation)
+        self.runs
+            .last()
+            .map_or(self.compacted_generation, |run| run.generation)
     }
 
     /// Returns the generation of the entry at `index`, if the log holds it or was compacted exactly up to it.
@@ -90,7 +94,9 @@ impl LogSummary {
             return Some(self.compacted_generation);
         }
         let run = &self.runs[self.runs.partition_point(|run| run.last < index)..];
-        run.first().filter(|run| run.first <= index).map(|run| run.generation)
+        run.first()
+            .filter(|run| run.first <= index)
+            .map(|run| run.generation)
     }
 
     /// Returns the first index at or above `from` that has no entry.
@@ -110,12 +116,20 @@ impl LogSummary {
         let (index, generation) = (entry.index, entry.generation);
         if index > self.compacted {
             let is_last = self.last() < index;
-            self.insert_range(Run { first: index, last: index, generation });
+            self.insert_range(Run {
+                first: index,
+                last: index,
+                generation,
+            });
             if is_last && entry.kind != EntryKind::Membership {
                 return; // the common case
             }
             let at = self.memberships.partition_point(|old| old.index < index);
-            if self.memberships.get(at).is_some_and(|old| old.index == index) {
+            if self
+                .memberships
+                .get(at)
+                .is_some_and(|old| old.index == index)
+            {
                 self.memberships.remove(at);
             }
             if entry.kind == EntryKind::Membership {
@@ -129,7 +143,8 @@ impl LogSummary {
         let first = run.first.max(self.compacted.next());
         if first <= run.last {
             if first <= self.last() {
-                self.memberships.retain(|old| old.index < first || old.index > run.last);
+                self.memberships
+                    .retain(|old| old.index < first || old.index > run.last);
             }
             self.insert_range(Run { first, ..run });
         }
@@ -171,8 +186,14 @@ impl LogSummary {
             return;
         }
         let (low, high) = (self.runs[start], self.runs[end - 1]);
-        let below = (low.first < range.start).then(|| Run { last: range.start.prev(), ..low });
-        let above = (high.last >= range.end).then_some(Run { first: range.end, ..high });
+        let below = (low.first < range.start).then(|| Run {
+            last: range.start.prev(),
+            ..low
+        });
+        let above = (high.last >= range.end).then_some(Run {
+            first: range.end,
+            ..high
+        });
         self.runs.drain(start..end);
         self.runs.insert_many(start, below.into_iter().chain(above));
     }

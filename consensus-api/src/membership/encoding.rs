@@ -21,8 +21,13 @@ impl Membership {
     /// * in versions 3 and 4 a `u32` count and the `u64` IDs of the learners that are [promoted back](Self::returns) to voter.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::new();
-        let returning: Vec<NodeId> =
-            self.sets.infos.iter().filter(|info| info.returns).map(|info| info.node).collect();
+        let returning: Vec<NodeId> = self
+            .sets
+            .infos
+            .iter()
+            .filter(|info| info.returns)
+            .map(|info| info.node)
+            .collect();
         out.put_u8(match (self.effective_from, returning.is_empty()) {
             (None, true) => PLAIN,
             (Some(_), true) => WITH_EFFECTIVE_FROM,
@@ -58,18 +63,26 @@ impl Membership {
         let from = &mut rest;
         let version = from.try_get_u8().map_err(truncated)?;
         if !(PLAIN..=WITH_BOTH).contains(&version) {
-            return Err(MembershipError("its version is unknown; use a newer program"));
+            return Err(MembershipError(
+                "its version is unknown; use a newer program",
+            ));
         }
-        let (voters, outgoing, learners) = (decode_set(from)?, decode_set(from)?, decode_set(from)?);
+        let (voters, outgoing, learners) =
+            (decode_set(from)?, decode_set(from)?, decode_set(from)?);
         let mut membership = Self::new(voters, outgoing, learners)?;
         for _ in 0..decode_count(from, 3 * Self::MEMBERS_MAX)? {
             let node = NodeId(from.try_get_u64_le().map_err(truncated)?);
             let store = StoreId(from.try_get_u128_le().map_err(truncated)?);
             let length = usize::from(from.try_get_u8().map_err(truncated)?);
-            let (address, tail) = from.split_at_checked(length).ok_or(MembershipError(CUT_SHORT))?;
+            let (address, tail) = from
+                .split_at_checked(length)
+                .ok_or(MembershipError(CUT_SHORT))?;
             *from = tail;
-            let address = str::from_utf8(address).map_err(|_| MembershipError("an address is no text"))?;
-            membership = membership.with_address(node, address)?.with_store(node, store)?;
+            let address =
+                str::from_utf8(address).map_err(|_| MembershipError("an address is no text"))?;
+            membership = membership
+                .with_address(node, address)?
+                .with_store(node, store)?;
         }
         if [WITH_EFFECTIVE_FROM, WITH_BOTH].contains(&version) {
             membership.effective_from = Some(Index(from.try_get_u64_le().map_err(truncated)?));
@@ -97,7 +110,11 @@ fn truncated(_: bytes::TryGetError) -> MembershipError {
 
 fn decode_count(from: &mut &[u8], count_max: usize) -> Result<usize, MembershipError> {
     let count = from.try_get_u32_le().map_err(truncated)? as usize;
-    if count > count_max { Err(MembershipError(TOO_MANY)) } else { Ok(count) }
+    if count > count_max {
+        Err(MembershipError(TOO_MANY))
+    } else {
+        Ok(count)
+    }
 }
 
 fn encode_set(nodes: &[NodeId], out: &mut BytesMut) {
@@ -107,5 +124,7 @@ fn encode_set(nodes: &[NodeId], out: &mut BytesMut) {
 
 fn decode_set(from: &mut &[u8]) -> Result<Vec<NodeId>, MembershipError> {
     let count = decode_count(from, Membership::MEMBERS_MAX)?;
-    (0..count).map(|_| from.try_get_u64_le().map(NodeId).map_err(truncated)).collect()
+    (0..count)
+        .map(|_| from.try_get_u64_le().map(NodeId).map_err(truncated))
+        .collect()
 }

@@ -86,9 +86,16 @@ impl Membership {
     ) -> Result<Self, MembershipError> {
         let (voters, outgoing) = (sorted(voters)?, sorted(outgoing)?);
         let learners = sorted(learners.into_iter().filter(|node| !voters.contains(node)))?;
-        let sets =
-            Members { voters: SmallVec::from_slice(&voters), outgoing, learners, infos: SmallVec::new() };
-        Ok(Self { sets: Arc::new(sets), effective_from: None })
+        let sets = Members {
+            voters: SmallVec::from_slice(&voters),
+            outgoing,
+            learners,
+            infos: SmallVec::new(),
+        };
+        Ok(Self {
+            sets: Arc::new(sets),
+            effective_from: None,
+        })
     }
 
     /// Sets the address of `node`. An empty string removes the address.
@@ -108,7 +115,12 @@ impl Membership {
     ///
     /// # Errors
     /// Returns [`MembershipError`] if the node is no member, or both addresses together are too long.
-    pub fn with_move(self, node: NodeId, address: &str, former: &str) -> Result<Self, MembershipError> {
+    pub fn with_move(
+        self,
+        node: NodeId,
+        address: &str,
+        former: &str,
+    ) -> Result<Self, MembershipError> {
         self.with_address(node, &format!("{address}{MOVES_FROM}{former}"))
     }
 
@@ -127,12 +139,19 @@ impl Membership {
     /// Returns a [`MembershipError`] if the node is not a voter.
     pub fn with_return_of(self, voter: NodeId) -> Result<Self, MembershipError> {
         if !self.sets.voters.contains(&voter) {
-            return Err(MembershipError("a node is to have a vote back that has none to lose"));
+            return Err(MembershipError(
+                "a node is to have a vote back that has none to lose",
+            ));
         }
-        let others = self.sets.voters.iter().copied().filter(|node| *node != voter);
+        let others = self
+            .sets
+            .voters
+            .iter()
+            .copied()
+            .filter(|node| *node != voter);
         let learners = self.sets.learners.iter().copied().chain([voter]);
-        let mut changed =
-            Self::new(others, self.sets.outgoing.iter().copied(), learners)?.with_member_info_of(&self);
+        let mut changed = Self::new(others, self.sets.outgoing.iter().copied(), learners)?
+            .with_member_info_of(&self);
         changed.effective_from = self.effective_from;
         changed.update_info(voter, |info| info.returns = true)?;
         Ok(changed)
@@ -173,7 +192,12 @@ impl Membership {
     /// Removes the outgoing voters, which ends a change.
     #[must_use]
     pub fn without_outgoing(mut self) -> Self {
-        let Members { voters, outgoing, learners, infos } = Arc::make_mut(&mut self.sets);
+        let Members {
+            voters,
+            outgoing,
+            learners,
+            infos,
+        } = Arc::make_mut(&mut self.sets);
         (*outgoing, self.effective_from) = (Box::default(), None);
         infos.retain(|details| voters.contains(&details.node) || learners.contains(&details.node));
         self
@@ -192,13 +216,21 @@ impl Membership {
         change: impl FnOnce(&mut MemberInfo),
     ) -> Result<(), MembershipError> {
         if !self.contains(node) {
-            return Err(MembershipError("a node that is not a member has a description"));
+            return Err(MembershipError(
+                "a node that is not a member has a description",
+            ));
         }
-        let Members { infos, learners, .. } = Arc::make_mut(&mut self.sets);
+        let Members {
+            infos, learners, ..
+        } = Arc::make_mut(&mut self.sets);
         let found = infos.binary_search_by_key(&node, |details| details.node);
         let at = found.unwrap_or_else(|at| {
-            let unknown =
-                MemberInfo { node, address: Box::default(), store: StoreId::default(), returns: false };
+            let unknown = MemberInfo {
+                node,
+                address: Box::default(),
+                store: StoreId::default(),
+                returns: false,
+            };
             infos.insert(at, unknown);
             at
         });
@@ -211,7 +243,11 @@ impl Membership {
     }
 
     fn info(&self, node: NodeId) -> Option<&MemberInfo> {
-        let at = self.sets.infos.binary_search_by_key(&node, |details| details.node).ok()?;
+        let at = self
+            .sets
+            .infos
+            .binary_search_by_key(&node, |details| details.node)
+            .ok()?;
         Some(&self.sets.infos[at])
     }
 
@@ -224,12 +260,17 @@ impl Membership {
     /// Returns the previous address of `node` while its move to [`address`](Self::address) is unconfirmed. The string is empty if the
     /// previous address was unknown.
     pub fn moves_from(&self, node: NodeId) -> Option<&str> {
-        self.info(node)?.address.split_once(MOVES_FROM).map(|(_, former)| former)
+        self.info(node)?
+            .address
+            .split_once(MOVES_FROM)
+            .map(|(_, former)| former)
     }
 
     /// Returns the store on which `node` persists its votes, if known.
     pub fn store(&self, node: NodeId) -> Option<StoreId> {
-        self.info(node).map(|details| details.store).filter(|store| *store != StoreId::default())
+        self.info(node)
+            .map(|details| details.store)
+            .filter(|store| *store != StoreId::default())
     }
 
     /// Returns whether `node` was demoted to learner because it lost its disk, and is promoted back once it holds the whole log again.
@@ -269,9 +310,22 @@ impl Membership {
 
     /// Returns each member once: first the voters, then the outgoing voters, then the learners.
     pub fn members(&self) -> impl Iterator<Item = NodeId> + '_ {
-        let leaving = self.sets.outgoing.iter().filter(|node| !self.sets.voters.contains(node));
-        let learning = self.sets.learners.iter().filter(|node| !self.sets.outgoing.contains(node));
-        self.sets.voters.iter().chain(leaving).chain(learning).copied()
+        let leaving = self
+            .sets
+            .outgoing
+            .iter()
+            .filter(|node| !self.sets.voters.contains(node));
+        let learning = self
+            .sets
+            .learners
+            .iter()
+            .filter(|node| !self.sets.outgoing.contains(node));
+        self.sets
+            .voters
+            .iter()
+            .chain(leaving)
+            .chain(learning)
+            .copied()
     }
 
     /// Returns whether `holds` is true of a quorum: a majority of the voters and, during a change, also of the outgoing voters.
@@ -291,7 +345,11 @@ impl Membership {
         if self.sets.outgoing.is_empty() {
             return Some(incoming);
         }
-        Some(incoming.min(quorum::majority_reached(&self.sets.outgoing, scratch, reached)?))
+        Some(incoming.min(quorum::majority_reached(
+            &self.sets.outgoing,
+            scratch,
+            reached,
+        )?))
     }
 
     /// Returns whether `other` is an unmodified clone of this membership. Unlike `==`, this method compares no members.
@@ -304,7 +362,11 @@ impl Membership {
     /// Returns whether both memberships have the same voters, outgoing voters and learners. Addresses and stores are ignored.
     pub fn has_same_members(&self, other: &Self) -> bool {
         (&self.sets.voters, &self.sets.outgoing, &self.sets.learners)
-            == (&other.sets.voters, &other.sets.outgoing, &other.sets.learners)
+            == (
+                &other.sets.voters,
+                &other.sets.outgoing,
+                &other.sets.learners,
+            )
     }
 }
 

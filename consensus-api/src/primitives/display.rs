@@ -4,8 +4,8 @@ use std::fmt::{Debug, Display, Formatter, Result};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::{
-    ClusterId, ClusterName, EngineName, Generation, GroupId, Incarnation, Index, Lineage, LogTime, NodeId,
-    StoreId, Time,
+    ClusterId, ClusterName, EngineName, Generation, GroupId, Incarnation, Index, Lineage, LogTime,
+    NodeId, StoreId, Time,
 };
 
 /// Whether this process shows node IDs in hexadecimal.
@@ -27,7 +27,11 @@ pub fn are_node_ids_hexadecimal() -> bool {
 
 impl Display for NodeId {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        if are_node_ids_hexadecimal() { write!(f, "{:x}", self.0) } else { write!(f, "{}", self.0) }
+        if are_node_ids_hexadecimal() {
+            write!(f, "{:x}", self.0)
+        } else {
+            write!(f, "{}", self.0)
+        }
     }
 }
 

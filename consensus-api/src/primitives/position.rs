@@ -53,7 +53,10 @@ pub struct Generation {
 
 impl Generation {
     /// The generation before the first election.
-    pub const ZERO: Self = Self { round: 0, node: NodeId(0) };
+    pub const ZERO: Self = Self {
+        round: 0,
+        node: NodeId(0),
+    };
 
     /// Creates a generation from a round and its owner.
     pub const fn new(round: u64, node: NodeId) -> Self {
@@ -71,7 +74,10 @@ impl Generation {
     /// # Errors
     /// Returns a [`TryGetError`] if fewer than 16 bytes remain.
     pub fn decode(from: &mut impl Buf) -> Result<Self, TryGetError> {
-        Ok(Self::new(from.try_get_u64_le()?, NodeId(from.try_get_u64_le()?)))
+        Ok(Self::new(
+            from.try_get_u64_le()?,
+            NodeId(from.try_get_u64_le()?),
+        ))
     }
 }
 

@@ -133,9 +133,15 @@ pub fn decode_behind(header: &[u8; HEADER_BYTES], bytes: &mut Bytes) -> Result<E
         let (have, need) = (HEADER_BYTES + bytes.len(), HEADER_BYTES + body_len);
         return Err(RecordError::Short { have, need });
     }
-    let found = crc32c::crc32c_append(crc32c::crc32c(&header[CHECKSUMMED_FROM..]), &bytes[..body_len]);
+    let found = crc32c::crc32c_append(
+        crc32c::crc32c(&header[CHECKSUMMED_FROM..]),
+        &bytes[..body_len],
+    );
     if found != entry.checksum {
-        return Err(RecordError::Checksum { found, stated: entry.checksum });
+        return Err(RecordError::Checksum {
+            found,
+            stated: entry.checksum,
+        });
     }
     entry.body = bytes.split_to(body_len);
     Ok(entry)
@@ -150,11 +156,17 @@ pub fn check(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
     let (entry, body_len) = decode_header(bytes)?;
     let need = HEADER_BYTES + body_len;
     if bytes.len() < need {
-        return Err(RecordError::Short { have: bytes.len(), need });
+        return Err(RecordError::Short {
+            have: bytes.len(),
+            need,
+        });
     }
     let found = crc32c::crc32c(&bytes[CHECKSUMMED_FROM..need]);
     if found != entry.checksum {
-        return Err(RecordError::Checksum { found, stated: entry.checksum });
+        return Err(RecordError::Checksum {
+            found,
+            stated: entry.checksum,
+        });
     }
     Ok((entry, body_len))
 }
@@ -162,7 +174,8 @@ pub fn check(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
 /// Returns whether `bytes` is a single record with a correct checksum, even if this version cannot interpret its content.
 pub fn is_whole(bytes: &[u8]) -> bool {
     let stored = bytes.get(4..8);
-    bytes.len() >= HEADER_BYTES && stored == Some(&crc32c::crc32c(&bytes[CHECKSUMMED_FROM..]).to_le_bytes())
+    bytes.len() >= HEADER_BYTES
+        && stored == Some(&crc32c::crc32c(&bytes[CHECKSUMMED_FROM..]).to_le_bytes())
 }
 
 /// Reads a record's header. Returns the entry without its body, and the body's length. Does not verify the checksum, which needs the
@@ -173,15 +186,24 @@ pub fn is_whole(bytes: &[u8]) -> bool {
 #[inline]
 pub fn decode_header(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
     if bytes.len() < HEADER_BYTES {
-        return Err(RecordError::Short { have: bytes.len(), need: HEADER_BYTES });
+        return Err(RecordError::Short {
+            have: bytes.len(),
+            need: HEADER_BYTES,
+        });
     }
     let mut from = &bytes[..HEADER_BYTES];
     let body_len = from.get_u32_le() as usize;
     if body_len > BODY_BYTES_MAX {
-        return Err(RecordError::TooLarge { bytes: body_len, bytes_max: BODY_BYTES_MAX });
+        return Err(RecordError::TooLarge {
+            bytes: body_len,
+            bytes_max: BODY_BYTES_MAX,
+        });
     }
     let checksum = from.get_u32_le();
-    let generation = Generation { round: from.get_u64_le(), node: NodeId(from.get_u64_le()) };
+    let generation = Generation {
+        round: from.get_u64_le(),
+        node: NodeId(from.get_u64_le()),
+    };
     let index = Index(from.get_u64_le());
     let kind = from.get_u8();
     let kind = EntryKind::from_u8(kind).ok_or(RecordError::Kind { kind })?;
@@ -198,5 +220,18 @@ pub fn decode_header(bytes: &[u8]) -> Result<(Entry, usize), RecordError> {
     };
     let time = LogTime(from.get_u64_le());
     let body = Bytes::new();
-    Ok((Entry { generation, index, kind, flags, count, proposal, time, checksum, body }, body_len))
+    Ok((
+        Entry {
+            generation,
+            index,
+            kind,
+            flags,
+            count,
+            proposal,
+            time,
+            checksum,
+            body,
+        },
+        body_len,
+    ))
 }

@@ -27,7 +27,8 @@ const DELTA_HEADER_BYTES: usize = 12;
 
 const TRUNCATED: RecordError = RecordError::Run("are cut short");
 const TRAILING_BYTES: RecordError = RecordError::Run("have bytes left over behind them");
-const CONTAINS_MEMBERSHIP: RecordError = RecordError::Run("hold a membership, which is never part of a run");
+const CONTAINS_MEMBERSHIP: RecordError =
+    RecordError::Run("hold a membership, which is never part of a run");
 const INDEX_OVERFLOW: RecordError = RecordError::Run("go beyond the last index there is");
 
 /// A zero-copy view of an encoded run.
@@ -87,7 +88,13 @@ fn delta_header(previous: &Entry, next: &Entry) -> Option<[u8; DELTA_HEADER_BYTE
     out.put_u32_le(next.checksum);
     out.put_u16_le(next.body.len().try_into().ok()?);
     out.put_u16_le(next.count.try_into().ok()?);
-    out.put_u16_le(next.proposal.sequence.checked_sub(previous.proposal.sequence)?.try_into().ok()?);
+    out.put_u16_le(
+        next.proposal
+            .sequence
+            .checked_sub(previous.proposal.sequence)?
+            .try_into()
+            .ok()?,
+    );
     out.put_u16_le(next.time.0.checked_sub(previous.time.0)?.try_into().ok()?);
     Some(head)
 }
@@ -100,8 +107,11 @@ impl<'a> Run<'a> {
     /// Returns a [`RecordError`] if the run is malformed.
     #[inline]
     pub fn decode(bytes: &'a [u8], delta_count: u16) -> Result<Self, RecordError> {
-        let (first, first_bytes) =
-            if delta_count == 0 { super::check(bytes)? } else { super::decode_header(bytes)? };
+        let (first, first_bytes) = if delta_count == 0 {
+            super::check(bytes)?
+        } else {
+            super::decode_header(bytes)?
+        };
         if delta_count > 0 && first.kind == EntryKind::Membership {
             return Err(CONTAINS_MEMBERSHIP);
         }
@@ -114,10 +124,20 @@ impl<'a> Run<'a> {
             return Err(TRAILING_BYTES);
         }
         // The largest index is reserved: it means "to the end".
-        if first.index.0.checked_add(u64::from(delta_count) + 1).is_none() {
+        if first
+            .index
+            .0
+            .checked_add(u64::from(delta_count) + 1)
+            .is_none()
+        {
             return Err(INDEX_OVERFLOW);
         }
-        Ok(Self { first, first_bytes, delta_count, bodies })
+        Ok(Self {
+            first,
+            first_bytes,
+            delta_count,
+            bodies,
+        })
     }
 
     /// Returns the first entry, without its body.
@@ -138,12 +158,23 @@ impl<'a> Run<'a> {
 
     /// Returns the first entry, with a copy of its body.
     pub fn into_first(self) -> Entry {
-        Entry { body: Bytes::copy_from_slice(&self.bodies[..self.first_bytes]), ..self.first }
+        Entry {
+            body: Bytes::copy_from_slice(&self.bodies[..self.first_bytes]),
+            ..self.first
+        }
     }
 
     /// Returns an iterator that decodes and verifies each entry, and ends after the first error. `body` converts a slice to an entry's body.
-    pub fn each(self, body: impl Fn(&'a [u8]) -> Bytes) -> impl Iterator<Item = Result<Entry, RecordError>> {
-        let Self { first, first_bytes, mut delta_count, mut bodies } = self;
+    pub fn each(
+        self,
+        body: impl Fn(&'a [u8]) -> Bytes,
+    ) -> impl Iterator<Item = Result<Entry, RecordError>> {
+        let Self {
+            first,
+            first_bytes,
+            mut delta_count,
+            mut bodies,
+        } = self;
         let mut next = Some((first, first_bytes));
         std::iter::from_fn(move || {
             let (mut entry, bytes) = next.take()?;
@@ -153,11 +184,16 @@ impl<'a> Run<'a> {
             entry.body = body(body_bytes);
             let found = super::checksum(&entry);
             if found != entry.checksum {
-                return Some(Err(RecordError::Checksum { found, stated: entry.checksum }));
+                return Some(Err(RecordError::Checksum {
+                    found,
+                    stated: entry.checksum,
+                }));
             }
             bodies = tail;
             if delta_count > 0 {
-                let Some((head, tail)) = bodies.split_first_chunk() else { return Some(Err(TRUNCATED)) };
+                let Some((head, tail)) = bodies.split_first_chunk() else {
+                    return Some(Err(TRUNCATED));
+                };
                 (delta_count, bodies) = (delta_count - 1, tail);
                 next = Some(decode_delta(&entry, *head));
             } else if !bodies.is_empty() {
@@ -175,8 +211,17 @@ fn decode_delta(previous: &Entry, head: [u8; DELTA_HEADER_BYTES]) -> (Entry, usi
     let checksum = from.get_u32_le();
     let bytes = usize::from(from.get_u16_le());
     let count = from.get_u16_le().into();
-    let mut next = Entry { checksum, count, body: Bytes::new(), index: previous.index.next(), ..*previous };
-    next.proposal.sequence = next.proposal.sequence.wrapping_add(from.get_u16_le().into());
+    let mut next = Entry {
+        checksum,
+        count,
+        body: Bytes::new(),
+        index: previous.index.next(),
+        ..*previous
+    };
+    next.proposal.sequence = next
+        .proposal
+        .sequence
+        .wrapping_add(from.get_u16_le().into());
     next.time = LogTime(next.time.0.wrapping_add(from.get_u16_le().into()));
     (next, bytes)
 }

@@ -45,16 +45,23 @@ impl FailureKind {
             Error::Stopped { .. } if error.is_unreachable() => Self::Unreachable,
             Error::Stopped { .. } => Self::Stopped,
             Error::OutcomeUnknown { .. } => Self::NoResponse,
-            Error::NoLeader { removed: Some(_), .. } => Self::Removed,
+            Error::NoLeader {
+                removed: Some(_), ..
+            } => Self::Removed,
             Error::NoLeader { .. } | Error::Busy { .. } | Error::StorageFull => Self::Unavailable,
             Error::Lagging { .. } => Self::Lagging,
-            Error::Refused { .. } | Error::TooLarge { .. } | Error::SessionExpired { .. } => Self::Permanent,
+            Error::Refused { .. } | Error::TooLarge { .. } | Error::SessionExpired { .. } => {
+                Self::Permanent
+            }
         }
     }
 
     /// Returns whether the target is out of service, which says nothing about the other targets.
     pub(super) const fn is_target_down(self) -> bool {
-        matches!(self, Self::Unreachable | Self::HandshakeFailed | Self::Stopped | Self::Removed)
+        matches!(
+            self,
+            Self::Unreachable | Self::HandshakeFailed | Self::Stopped | Self::Removed
+        )
     }
 }
 
@@ -71,7 +78,9 @@ impl RetryError for Error {
         if self.may_have_happened() {
             return self;
         }
-        Self::OutcomeUnknown { reason: "an attempt got no response" }
+        Self::OutcomeUnknown {
+            reason: "an attempt got no response",
+        }
     }
 }
 
@@ -87,7 +96,11 @@ pub struct Failures<E> {
 impl<E: RetryError> Failures<E> {
     /// Creates the summary of a request that has not been sent yet.
     pub const fn new(safety: RetrySafety) -> Self {
-        Self { safety, may_have_happened: false, most_informative: None }
+        Self {
+            safety,
+            may_have_happened: false,
+            most_informative: None,
+        }
     }
 
     /// Returns the consequence of sending the request again.
@@ -145,6 +158,10 @@ impl<E: RetryError> Failures<E> {
     /// Returns the error for a request that ends because of `cause`. That is `cause` itself, unless
     /// an attempt may have taken effect.
     pub fn final_error(&self, cause: E) -> E {
-        if self.may_have_happened { cause.into_outcome_unknown() } else { cause }
+        if self.may_have_happened {
+            cause.into_outcome_unknown()
+        } else {
+            cause
+        }
     }
 }

@@ -9,9 +9,17 @@ use super::policy::Retry;
 use crate::{Error, Index, Prng, SessionId, Time};
 
 const BACKOFF: Backoff = Backoff::new(millis(10), millis(50));
-const UNKNOWN: Error = Error::OutcomeUnknown { reason: "the connection broke" };
-const NO_LEADER: Error = Error::NoLeader { waited: Duration::ZERO, removed: None };
-const REMOVED: Error = Error::NoLeader { waited: Duration::ZERO, removed: Some(Index(7)) };
+const UNKNOWN: Error = Error::OutcomeUnknown {
+    reason: "the connection broke",
+};
+const NO_LEADER: Error = Error::NoLeader {
+    waited: Duration::ZERO,
+    removed: None,
+};
+const REMOVED: Error = Error::NoLeader {
+    waited: Duration::ZERO,
+    removed: Some(Index(7)),
+};
 
 const fn millis(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -22,7 +30,9 @@ fn unreachable() -> Error {
 }
 
 fn refused() -> Error {
-    Error::Refused { reason: "no permission".to_owned() }
+    Error::Refused {
+        reason: "no permission".to_owned(),
+    }
 }
 
 /// Returns an error of each kind that allows a retry, the least informative first.
@@ -31,10 +41,14 @@ fn temporary_errors() -> [Error; 7] {
         unreachable(),
         UNKNOWN,
         Error::handshake_failed("a:1", "wrong secret"),
-        Error::Stopped { cause: "the disk failed".into() },
+        Error::Stopped {
+            cause: "the disk failed".into(),
+        },
         REMOVED,
         NO_LEADER,
-        Error::Lagging { waited: Duration::ZERO },
+        Error::Lagging {
+            waited: Duration::ZERO,
+        },
     ]
 }
 
@@ -65,7 +79,10 @@ fn backoff_doubles_up_to_limit() {
 
 #[test]
 fn backoff_with_extreme_values_does_not_overflow() {
-    assert_eq!(Backoff::new(millis(1), Duration::MAX).delay(u32::MAX), Duration::MAX);
+    assert_eq!(
+        Backoff::new(millis(1), Duration::MAX).delay(u32::MAX),
+        Duration::MAX
+    );
     assert_eq!(Backoff::new(1, u32::MAX).delay(u32::MAX), u32::MAX);
     assert_eq!(Backoff::new(0, u32::MAX).delay(u32::MAX), 0);
 }
@@ -73,7 +90,10 @@ fn backoff_with_extreme_values_does_not_overflow() {
 #[test]
 fn first_delay_above_limit_is_used_once() {
     let backoff = Backoff::new(30_u32, 20);
-    assert_eq!([0, 1, 2].map(|retries| backoff.delay(retries)), [30, 20, 20]);
+    assert_eq!(
+        [0, 1, 2].map(|retries| backoff.delay(retries)),
+        [30, 20, 20]
+    );
 }
 
 #[test]
@@ -104,8 +124,17 @@ fn latest_of_equally_informative_errors_wins() {
 
 #[test]
 fn permanent_error_ends_request() {
-    let expired = Error::SessionExpired { session: SessionId::default() };
-    for error in [refused(), Error::TooLarge { bytes: 2, bytes_max: 1 }, expired] {
+    let expired = Error::SessionExpired {
+        session: SessionId::default(),
+    };
+    for error in [
+        refused(),
+        Error::TooLarge {
+            bytes: 2,
+            bytes_max: 1,
+        },
+        expired,
+    ] {
         let mut failures = Failures::new(RetrySafety::Idempotent);
         record(&mut failures, &NO_LEADER).unwrap();
         assert_eq!(record(&mut failures, &error), Err(error));
@@ -126,10 +155,17 @@ fn unknown_outcome_is_never_forgotten() {
     record(&mut failures, &UNKNOWN).unwrap();
     for error in temporary_errors() {
         record(&mut failures, &error).unwrap();
-        assert!(failures.error().unwrap().may_have_happened(), "after {error}");
+        assert!(
+            failures.error().unwrap().may_have_happened(),
+            "after {error}"
+        );
     }
     assert!(failures.final_error(NO_LEADER).may_have_happened());
-    assert!(record(&mut failures, &refused()).unwrap_err().may_have_happened());
+    assert!(
+        record(&mut failures, &refused())
+            .unwrap_err()
+            .may_have_happened()
+    );
 }
 
 #[test]
@@ -143,7 +179,10 @@ fn read_without_response_has_not_happened() {
 #[test]
 fn single_target_backs_off_after_every_failure() {
     let mut retry = Retry::new(RetrySafety::ReadOnly, Time::MAX, BACKOFF);
-    assert_eq!(delays(&mut retry, temporary_errors()), [10, 20, 40, 50, 50, 50, 50]);
+    assert_eq!(
+        delays(&mut retry, temporary_errors()),
+        [10, 20, 40, 50, 50, 50, 50]
+    );
 }
 
 #[test]
@@ -156,7 +195,10 @@ fn immediate_first_retry_postpones_backoff() {
 fn round_robin_backs_off_once_all_targets_were_down() {
     let mut retry = Retry::new(RetrySafety::ReadOnly, Time::MAX, BACKOFF).round_robin(2, 3);
     assert_eq!(retry.target(), 2);
-    assert_eq!(delays(&mut retry, [unreachable(), REMOVED, unreachable()]), [0, 0, 10]);
+    assert_eq!(
+        delays(&mut retry, [unreachable(), REMOVED, unreachable()]),
+        [0, 0, 10]
+    );
     // A running target causes a backoff, and the count of the targets that are down starts again.
     assert_eq!(delays(&mut retry, [unreachable(), NO_LEADER]), [0, 20]);
     assert_eq!(delays(&mut retry, [REMOVED; 3]), [0, 0, 40]);
@@ -167,10 +209,16 @@ fn round_robin_backs_off_once_all_targets_were_down() {
 fn deadline_shortens_last_delay_and_ends_request() {
     let deadline = Time::ZERO + millis(100);
     let mut retry = Retry::new(RetrySafety::Idempotent, deadline, BACKOFF);
-    assert_eq!(record_at(&mut retry, NO_LEADER, deadline - millis(3)), Ok(millis(3)));
+    assert_eq!(
+        record_at(&mut retry, NO_LEADER, deadline - millis(3)),
+        Ok(millis(3))
+    );
     assert_eq!(retry.check_deadline(deadline - millis(1)), Ok(()));
     assert_eq!(retry.check_deadline(deadline), Err(NO_LEADER));
-    assert_eq!(record_at(&mut retry, unreachable(), deadline), Err(NO_LEADER));
+    assert_eq!(
+        record_at(&mut retry, unreachable(), deadline),
+        Err(NO_LEADER)
+    );
 }
 
 /// A cluster that receives a single command, and fails at random.
@@ -194,7 +242,9 @@ impl FaultyCluster {
                 Err(UNKNOWN)
             }
             2 => Err(refused()),
-            3 | 4 => Err(Error::SessionExpired { session: SessionId::default() }),
+            3 | 4 => Err(Error::SessionExpired {
+                session: SessionId::default(),
+            }),
             _ => Err(temporary_errors()[self.prng.below(7) as usize].clone()),
         }
     }
@@ -241,9 +291,16 @@ fn command_under_random_failures_is_applied_at_most_once() {
                 Err(_) => ("failed", 0..=0),
             };
             let count = cluster.applied_count;
-            assert!(allowed_counts.contains(&count), "seed {seed}: {outcome}, applied {count} times");
+            assert!(
+                allowed_counts.contains(&count),
+                "seed {seed}: {outcome}, applied {count} times"
+            );
             outcomes.insert((outcome, count));
         }
-        assert_eq!(outcomes.len(), 4, "an allowed outcome never occurred: {outcomes:?}");
+        assert_eq!(
+            outcomes.len(),
+            4,
+            "an allowed outcome never occurred: {outcomes:?}"
+        );
     }
 }

@@ -96,7 +96,11 @@ pub trait StateMachine: Send + 'static {
     ///
     /// # Errors
     /// Returns [`Failure`] if the state machine can no longer apply commands.
-    fn try_apply(&mut self, at: ApplyContext, command: Self::Command) -> Result<Self::Response, Failure> {
+    fn try_apply(
+        &mut self,
+        at: ApplyContext,
+        command: Self::Command,
+    ) -> Result<Self::Response, Failure> {
         Ok(self.apply(at, command))
     }
 

@@ -75,5 +75,9 @@ pub trait GroupStorage: Send + 'static {
     ///
     /// # Errors
     /// Returns a [`StorageError`] for a failure that affects all logs.
-    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError>;
+    fn poll_work(
+        &mut self,
+        cx: &mut Context<'_>,
+        overdue: &mut Vec<GroupId>,
+    ) -> Result<(), StorageError>;
 }

@@ -7,8 +7,8 @@ use async_trait::async_trait;
 
 use crate::health::Findings;
 use crate::{
-    Batch, Entry, Identity, Index, LogSummary, NoSnapshots, Repair, SnapshotStorage, StorageError, StoreId,
-    WriteSeq,
+    Batch, Entry, Identity, Index, LogSummary, NoSnapshots, Repair, SnapshotStorage, StorageError,
+    StoreId, WriteSeq,
 };
 
 /// The result of [`LogStorage::attach`]: the state of the log after recovery.
@@ -46,12 +46,14 @@ impl DiskSpace {
         match self {
             level if level == before => None,
             Self::Ample => Some("the disk has room again: requests are accepted"),
-            Self::Spent => {
-                Some("the disk is full, the reserve included: entries from other members are refused, too")
-            }
+            Self::Spent => Some(
+                "the disk is full, the reserve included: entries from other members are refused, too",
+            ),
             // Entries from other members are accepted again.
             Self::Scarce if before == Self::Spent => None,
-            Self::Scarce => Some("the disk is full: requests are refused until there is room again"),
+            Self::Scarce => {
+                Some("the disk is full: requests are refused until there is room again")
+            }
         }
     }
 }
@@ -157,5 +159,6 @@ pub trait LogReader: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns [`StorageError`] if the disk fails or its data is corrupt.
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
+    async fn read(&self, range: Range<Index>, bytes_max: usize)
+    -> Result<Vec<Entry>, StorageError>;
 }

@@ -9,7 +9,9 @@ use std::task::{Context, Poll, Waker};
 
 use async_trait::async_trait;
 
-use crate::{Batch, Entry, Identity, Index, LogReader, LogStorage, Recovered, StorageError, WriteSeq};
+use crate::{
+    Batch, Entry, Identity, Index, LogReader, LogStorage, Recovered, StorageError, WriteSeq,
+};
 
 /// A simpler alternative to [`LogStorage`], in which each call returns when its work is done. Wrap an implementation in [`Simple`].
 ///
@@ -33,7 +35,8 @@ pub trait SimpleLog: Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns the same errors as [`LogReader::read`].
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError>;
+    async fn read(&self, range: Range<Index>, bytes_max: usize)
+    -> Result<Vec<Entry>, StorageError>;
 }
 
 type Writing = Pin<Box<dyn Future<Output = (WriteSeq, Result<(), StorageError>)> + Send>>;
@@ -53,13 +56,21 @@ pub struct Simple<S> {
 impl<S: SimpleLog> Simple<S> {
     /// Wraps `log`.
     pub fn new(log: S) -> Self {
-        Self { log: Arc::new(log), queued: None, writing: None, poisoned: false, waker: None }
+        Self {
+            log: Arc::new(log),
+            queued: None,
+            writing: None,
+            poisoned: false,
+            waker: None,
+        }
     }
 }
 
 impl<S> fmt::Debug for Simple<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Simple").field("queued", &self.queued).finish_non_exhaustive()
+        f.debug_struct("Simple")
+            .field("queued", &self.queued)
+            .finish_non_exhaustive()
     }
 }
 
@@ -68,8 +79,10 @@ impl<S: SimpleLog> LogStorage for Simple<S> {
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         let log = Arc::get_mut(&mut self.log);
-        log.ok_or(StorageError::Unsupported { what: "a storage is attached once, before it is read" })?
-            .open(identity)
+        log.ok_or(StorageError::Unsupported {
+            what: "a storage is attached once, before it is read",
+        })?
+        .open(identity)
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
@@ -132,7 +145,11 @@ impl<S> fmt::Debug for SimpleReader<S> {
 
 #[async_trait]
 impl<S: SimpleLog> LogReader for SimpleReader<S> {
-    async fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    async fn read(
+        &self,
+        range: Range<Index>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
         self.0.read(range, bytes_max).await
     }
 }

@@ -63,7 +63,10 @@ pub trait SnapshotStorage: Send + Sync + 'static {
     ///
     /// # Errors
     /// Returns a [`StorageError`] if the snapshot cannot be created.
-    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(
+        &self,
+        incoming: &IncomingSnapshot,
+    ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.begin(&incoming.mark).await
     }
 
@@ -130,7 +133,9 @@ impl SnapshotStorage for NoSnapshots {
     }
 
     async fn begin(&self, _: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        Err(StorageError::Unsupported { what: "this log storage keeps no snapshots" })
+        Err(StorageError::Unsupported {
+            what: "this log storage keeps no snapshots",
+        })
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {

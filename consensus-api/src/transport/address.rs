@@ -9,7 +9,8 @@ use thiserror::Error;
 /// The maximum length of a DNS host name, in bytes.
 const HOST_BYTES_MAX: usize = 253;
 /// The description of the expected format, for error messages.
-const EXPECTED_FORMAT: &str = "write host:port, such as 10.0.0.1:7000, [::1]:7000 or node-1.example:7000";
+const EXPECTED_FORMAT: &str =
+    "write host:port, such as 10.0.0.1:7000, [::1]:7000 or node-1.example:7000";
 
 /// The address of a listener: a host and a port. The host is a name or an IP address; parsing resolves nothing.
 ///
@@ -62,9 +63,14 @@ impl Address {
     pub fn to_dial(text: &str) -> Result<Self, AddressError> {
         let address: Self = text.parse()?;
         if address.port == 0 {
-            let problem =
-                format!("port 0 cannot be dialled; write the port that {} listens on", address.host);
-            return Err(AddressError { text: text.to_owned(), problem });
+            let problem = format!(
+                "port 0 cannot be dialled; write the port that {} listens on",
+                address.host
+            );
+            return Err(AddressError {
+                text: text.to_owned(),
+                problem,
+            });
         }
         Ok(address)
     }
@@ -75,7 +81,10 @@ impl FromStr for Address {
 
     fn from_str(text: &str) -> Result<Self, AddressError> {
         let parsed = parse(text.trim()).map(|(host, port)| Self { host, port });
-        parsed.map_err(|problem| AddressError { text: text.to_owned(), problem })
+        parsed.map_err(|problem| AddressError {
+            text: text.to_owned(),
+            problem,
+        })
     }
 }
 
@@ -88,7 +97,10 @@ impl From<SocketAddr> for Address {
             }
             address => address.ip().to_string(),
         };
-        Self { host, port: address.port() }
+        Self {
+            host,
+            port: address.port(),
+        }
     }
 }
 
@@ -96,8 +108,9 @@ impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { host, port } = self;
         // The system resolves an interface given by name, but only without brackets.
-        let is_looked_up =
-            host.split_once('%').is_some_and(|(_, interface)| interface.parse::<u32>().is_err());
+        let is_looked_up = host
+            .split_once('%')
+            .is_some_and(|(_, interface)| interface.parse::<u32>().is_err());
         if host.contains(':') && !is_looked_up {
             write!(f, "[{host}]:{port}")
         } else {
@@ -115,9 +128,13 @@ fn parse(text: &str) -> Result<(String, u16), String> {
     }
     if let Some(invalid) = bare.chars().find(|c| !is_allowed(*c)) {
         return Err(match invalid {
-            ',' | ';' => format!("it looks like a list; give each address separately, and {EXPECTED_FORMAT}"),
+            ',' | ';' => {
+                format!("it looks like a list; give each address separately, and {EXPECTED_FORMAT}")
+            }
             '=' => {
-                format!("{invalid:?} is not allowed in it; give the part behind it, and {EXPECTED_FORMAT}")
+                format!(
+                    "{invalid:?} is not allowed in it; give the part behind it, and {EXPECTED_FORMAT}"
+                )
             }
             _ => format!("{invalid:?} is not allowed in it; {EXPECTED_FORMAT}"),
         });
@@ -142,7 +159,9 @@ fn parse(text: &str) -> Result<(String, u16), String> {
         // An IPv6 address and a port without brackets are accepted if they are unambiguous.
         let Some(host) = ipv6(host) else {
             return Err(if ipv6(bare).is_some() {
-                format!("an IPv6 address needs brackets, and a port behind them; write [{bare}]:PORT")
+                format!(
+                    "an IPv6 address needs brackets, and a port behind them; write [{bare}]:PORT"
+                )
             } else {
                 format!("it has more than one colon; {EXPECTED_FORMAT}")
             });
@@ -151,7 +170,9 @@ fn parse(text: &str) -> Result<(String, u16), String> {
         return Ok((host, port));
     }
     if host.len() > HOST_BYTES_MAX {
-        return Err(format!("its host is longer than {HOST_BYTES_MAX} bytes; {EXPECTED_FORMAT}"));
+        return Err(format!(
+            "its host is longer than {HOST_BYTES_MAX} bytes; {EXPECTED_FORMAT}"
+        ));
     }
     Ok((host.to_owned(), parse_port(host, port)?))
 }
@@ -160,25 +181,32 @@ fn parse(text: &str) -> Result<(String, u16), String> {
 fn without_scheme(text: &str) -> Result<&str, String> {
     match text.split_once("://") {
         Some((scheme, rest)) if scheme.eq_ignore_ascii_case("tcp") => Ok(rest),
-        Some((scheme, rest)) => {
-            Err(format!("{scheme:?} is not the protocol there; write {}", rest.trim_end_matches('/')))
-        }
+        Some((scheme, rest)) => Err(format!(
+            "{scheme:?} is not the protocol there; write {}",
+            rest.trim_end_matches('/')
+        )),
         None => Ok(text),
     }
 }
 
 /// Returns whether `c` may occur in an address. Names from a hosts file may contain underscores and non-ASCII letters.
 fn is_allowed(c: char) -> bool {
-    c.is_alphanumeric() || !c.is_ascii() && !c.is_whitespace() && !c.is_control() || "-._:[]%".contains(c)
+    c.is_alphanumeric()
+        || !c.is_ascii() && !c.is_whitespace() && !c.is_control()
+        || "-._:[]%".contains(c)
 }
 
 /// Parses what follows the opening bracket of an IPv6 address.
 fn parse_bracketed(inner: &str) -> Result<(String, u16), String> {
     let Some((host, rest)) = inner.split_once(']') else {
-        return Err("its bracket is not closed; write [IPv6 address]:port, such as [::1]:7000".to_owned());
+        return Err(
+            "its bracket is not closed; write [IPv6 address]:port, such as [::1]:7000".to_owned(),
+        );
     };
     let Some(port) = rest.strip_prefix(':') else {
-        return Err(format!("it has no port; write [{host}]:PORT, such as [{host}]:7000"));
+        return Err(format!(
+            "it has no port; write [{host}]:PORT, such as [{host}]:7000"
+        ));
     };
     let port = parse_port(&format!("[{host}]"), port)?;
     let wrong = || "brackets are for an IPv6 address; write any other host without them".to_owned();
@@ -200,7 +228,9 @@ fn ipv6(text: &str) -> Option<String> {
 fn parse_port(host: &str, port: &str) -> Result<u16, String> {
     port.parse().map_err(|_| match port {
         "" => format!("it has no port; write {host}:PORT, such as {host}:7000"),
-        _ => format!("its port is no number from 1 to 65535; write {host}:PORT, such as {host}:7000"),
+        _ => {
+            format!("its port is no number from 1 to 65535; write {host}:PORT, such as {host}:7000")
+        }
     })
 }
 
@@ -244,17 +274,38 @@ mod tests {
         for (written, remedy) in [
             ("", "it is empty; write host:port"),
             ("tcp://", "it is empty; write host:port"),
-            ("127.0.0.1", "it has no port; write 127.0.0.1:PORT, such as 127.0.0.1:7000"),
+            (
+                "127.0.0.1",
+                "it has no port; write 127.0.0.1:PORT, such as 127.0.0.1:7000",
+            ),
             ("a:", "it has no port; write a:PORT"),
-            (":7000", "it has no host; write HOST:7000, or 0.0.0.0:7000 to listen"),
-            ("7000", "it has no host; write HOST:7000, or 0.0.0.0:7000 to listen"),
-            ("a:65536", "its port is no number from 1 to 65535; write a:PORT"),
+            (
+                ":7000",
+                "it has no host; write HOST:7000, or 0.0.0.0:7000 to listen",
+            ),
+            (
+                "7000",
+                "it has no host; write HOST:7000, or 0.0.0.0:7000 to listen",
+            ),
+            (
+                "a:65536",
+                "its port is no number from 1 to 65535; write a:PORT",
+            ),
             ("a:http", "its port is no number from 1 to 65535"),
-            ("http://a:80/", "\"http\" is not the protocol there; write a:80"),
+            (
+                "http://a:80/",
+                "\"http\" is not the protocol there; write a:80",
+            ),
             ("a:7000/x", "'/' is not allowed in it"),
             ("a b:7000", "' ' is not allowed in it"),
-            ("a:7000,2=b:7000", "it looks like a list; give each address separately"),
-            ("2=b:7000", "'=' is not allowed in it; give the part behind it"),
+            (
+                "a:7000,2=b:7000",
+                "it looks like a list; give each address separately",
+            ),
+            (
+                "2=b:7000",
+                "'=' is not allowed in it; give the part behind it",
+            ),
             ("me@b:7000", "'@' is not allowed in it"),
             ("fe80::1", "write [fe80::1]:PORT"),
             ("::1", "write [::1]:PORT"),
@@ -264,16 +315,25 @@ mod tests {
             ("[fe80::1%]:7000", "brackets are for an IPv6 address"),
             ("[fe80::1%a%b]:7000", "brackets are for an IPv6 address"),
             ("fe80::1%:7000", "it has more than one colon"),
-            ("fe80::1%eth0", "an IPv6 address needs brackets, and a port behind them"),
+            (
+                "fe80::1%eth0",
+                "an IPv6 address needs brackets, and a port behind them",
+            ),
             ("[node-1]:7000", "brackets are for an IPv6 address"),
             ("a:b:7000", "it has more than one colon"),
         ] {
             let refused = written.parse::<Address>().unwrap_err().to_string();
             assert!(refused.contains(remedy), "{refused}");
-            assert!(refused.starts_with(&format!("{written:?} is no address: ")), "{refused}");
+            assert!(
+                refused.starts_with(&format!("{written:?} is no address: ")),
+                "{refused}"
+            );
         }
         let nowhere = Address::to_dial("a:0").unwrap_err().to_string();
-        assert!(nowhere.contains("port 0 cannot be dialled; write the port that a listens on"), "{nowhere}");
+        assert!(
+            nowhere.contains("port 0 cannot be dialled; write the port that a listens on"),
+            "{nowhere}"
+        );
     }
 
     #[test]

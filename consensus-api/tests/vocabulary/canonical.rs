@@ -8,7 +8,9 @@ use serde::Serialize;
 
 fn digest<T: Serialize + Clone + Send + 'static>(state: &T) -> Vec<u8> {
     let mut digest = Vec::new();
-    SerdeSnapshot(state.clone()).write_canonical(&mut digest).expect("the state can be serialized");
+    SerdeSnapshot(state.clone())
+        .write_canonical(&mut digest)
+        .expect("the state can be serialized");
     digest
 }
 
@@ -18,7 +20,12 @@ type Nested = (Vec<Option<u8>>, BTreeMap<u8, Vec<u8>>, String);
 fn digest_of_hash_collections_in_any_order_is_equal() {
     let state = || {
         let set = || (0..100).collect::<HashSet<u32>>();
-        (Box::new(set()), (0..100).map(|key| (key, set())).collect::<HashMap<u32, _>>())
+        (
+            Box::new(set()),
+            (0..100)
+                .map(|key| (key, set()))
+                .collect::<HashMap<u32, _>>(),
+        )
     };
     assert_eq!(digest(&state()), digest(&state()));
 }
@@ -35,7 +42,11 @@ fn digest_of_the_same_bytes_in_another_order_differs() {
 fn small() -> impl Strategy<Value = Nested> {
     let bytes = prop::collection::vec(0..2_u8, 0..2);
     let options = prop::collection::vec(prop::option::of(0..2_u8), 0..3);
-    (options, prop::collection::btree_map(0..2_u8, bytes, 0..2), "a?")
+    (
+        options,
+        prop::collection::btree_map(0..2_u8, bytes, 0..2),
+        "a?",
+    )
 }
 
 proptest! {

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use quorate_consensus_api::{After, Effects, Generation, Index, NodeId, Op, ReadId, Refusal, WriteSeq};
+use quorate_consensus_api::{
+    After, Effects, Generation, Index, NodeId, Op, ReadId, Refusal, WriteSeq,
+};
 
 fn hard_state(byte: u8) -> Op {
     Op::HardState(Bytes::copy_from_slice(&[byte]))
@@ -52,9 +54,17 @@ fn clear_keeps_only_write_sequence_number() {
     effects.fatal = Some("cause".into());
     effects.take_batch();
     effects.clear();
-    assert!(effects.sends.is_empty() && effects.reads.is_empty() && effects.snapshots_needed.is_empty());
-    assert_eq!((effects.committed, effects.aborted_below()), (Index::ZERO, Generation::ZERO));
-    assert_eq!((effects.fatal.as_deref(), effects.newest_write()), (None, WriteSeq(1)));
+    assert!(
+        effects.sends.is_empty() && effects.reads.is_empty() && effects.snapshots_needed.is_empty()
+    );
+    assert_eq!(
+        (effects.committed, effects.aborted_below()),
+        (Index::ZERO, Generation::ZERO)
+    );
+    assert_eq!(
+        (effects.fatal.as_deref(), effects.newest_write()),
+        (None, WriteSeq(1))
+    );
     assert_eq!(effects.write(hard_state(2)), WriteSeq(2));
 }
 
@@ -66,5 +76,8 @@ fn commit_and_abort_below_never_decrease() {
         effects.commit(Index(step));
         effects.abort_below(generation(step));
     }
-    assert_eq!((effects.committed, effects.aborted_below()), (Index(5), generation(5)));
+    assert_eq!(
+        (effects.committed, effects.aborted_below()),
+        (Index(5), generation(5))
+    );
 }

@@ -8,7 +8,13 @@ use quorate_consensus_api::record::BODY_BYTES_MAX;
 use quorate_consensus_api::{Commands, Entry, EntryKind, LogTime, ProposalId, RecordError};
 
 fn entry_of(kind: EntryKind, count: u32, body: impl Into<Bytes>) -> Entry {
-    Entry::new(kind, count, ProposalId::default(), LogTime::ZERO, body.into())
+    Entry::new(
+        kind,
+        count,
+        ProposalId::default(),
+        LogTime::ZERO,
+        body.into(),
+    )
 }
 
 fn body_of(commands: &[Vec<u8>]) -> BytesMut {
@@ -52,7 +58,12 @@ proptest! {
 #[test]
 fn control_entries_have_no_commands() {
     for kind in [EntryKind::Noop, EntryKind::Membership, EntryKind::Digest] {
-        assert_eq!(entry_of(kind, 1, body_of(&[b"x".to_vec()])).commands().count(), 0);
+        assert_eq!(
+            entry_of(kind, 1, body_of(&[b"x".to_vec()]))
+                .commands()
+                .count(),
+            0
+        );
     }
 }
 
@@ -60,7 +71,11 @@ fn control_entries_have_no_commands() {
 fn commands_are_not_copied() {
     let body = body_of(&[b"first".to_vec(), b"second".to_vec()]).freeze();
     let entry = entry_of(EntryKind::Commands, 2, body.clone());
-    let second = entry.commands().nth(1).expect("two commands").expect("a whole body");
+    let second = entry
+        .commands()
+        .nth(1)
+        .expect("two commands")
+        .expect("a whole body");
     assert_eq!(second.as_ptr(), body[13..].as_ptr());
 }
 
@@ -68,7 +83,10 @@ fn commands_are_not_copied() {
 fn push_oversized_command_fails_and_leaves_body_unchanged() {
     let mut body = BytesMut::from(&b"before"[..]);
     let command = vec![0; BODY_BYTES_MAX - 3];
-    let refused = RecordError::TooLarge { bytes: command.len(), bytes_max: BODY_BYTES_MAX };
+    let refused = RecordError::TooLarge {
+        bytes: command.len(),
+        bytes_max: BODY_BYTES_MAX,
+    };
     assert_eq!(Commands::push(&mut body, &command), Err(refused));
     assert_eq!(&body[..], b"before");
 }

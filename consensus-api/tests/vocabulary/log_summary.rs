@@ -17,8 +17,14 @@ fn runs_of(log: &Model) -> Vec<Run> {
     let mut runs: Vec<Run> = Vec::new();
     for (&index, entry) in &log.entries {
         match runs.last_mut() {
-            Some(run) if run.last.next() == index && run.generation == entry.generation => run.last = index,
-            _ => runs.push(Run { first: index, last: index, generation: entry.generation }),
+            Some(run) if run.last.next() == index && run.generation == entry.generation => {
+                run.last = index
+            }
+            _ => runs.push(Run {
+                first: index,
+                last: index,
+                generation: entry.generation,
+            }),
         }
     }
     runs
@@ -36,7 +42,9 @@ fn compare(summary: &LogSummary, log: &Model) -> Result<(), TestCaseError> {
     prop_assert_eq!(Some(summary.last_generation()), generation_at(log.last()));
     for index in (0..=INDEX_END).map(Index) {
         prop_assert_eq!(summary.generation_at(index), generation_at(index));
-        let hole = (index.0..=INDEX_END).map(Index).find(|index| !log.entries.contains_key(index));
+        let hole = (index.0..=INDEX_END)
+            .map(Index)
+            .find(|index| !log.entries.contains_key(index));
         prop_assert_eq!(Some(summary.first_hole(index)), hole);
     }
     Ok(())
@@ -84,7 +92,11 @@ fn put(round: u64, index: u64) -> Op {
 }
 
 fn run(round: u64, first: u64, last: u64) -> Run {
-    Run { first: Index(first), last: Index(last), generation: Generation::new(round, NodeId(1)) }
+    Run {
+        first: Index(first),
+        last: Index(last),
+        generation: Generation::new(round, NodeId(1)),
+    }
 }
 
 #[test]
@@ -108,7 +120,10 @@ fn filled_hole_merges_adjacent_runs() {
 
 #[test]
 fn put_into_compacted_prefix_is_ignored() {
-    let compact = |upto| Op::Compact { upto: Index(upto), generation: Generation::new(1, NodeId(1)) };
+    let compact = |upto| Op::Compact {
+        upto: Index(upto),
+        generation: Generation::new(1, NodeId(1)),
+    };
     let summary = summary_of(&[put(1, 1), put(1, 2), compact(2), put(1, 1), compact(1)]);
     assert_eq!((summary.compacted, summary.last()), (Index(2), Index(2)));
     assert!(summary.runs().is_empty());

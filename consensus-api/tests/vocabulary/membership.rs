@@ -21,14 +21,19 @@ fn memberships() -> impl Strategy<Value = Membership> {
     (ids(0..7), ids(0..7), ids(0..4), details, 0..20_u64).prop_map(
         |(voters, outgoing, learners, details, returning)| {
             let membership = new(voters, outgoing, learners);
-            let membership = membership.clone().with_return_of(NodeId(returning)).unwrap_or(membership);
-            details.into_iter().fold(membership, |membership, (node, address, store)| {
-                let node = NodeId(node);
-                let described = membership.clone().with_address(node, &address);
-                described
-                    .and_then(|described| described.with_store(node, StoreId(store)))
-                    .unwrap_or(membership)
-            })
+            let membership = membership
+                .clone()
+                .with_return_of(NodeId(returning))
+                .unwrap_or(membership);
+            details
+                .into_iter()
+                .fold(membership, |membership, (node, address, store)| {
+                    let node = NodeId(node);
+                    let described = membership.clone().with_address(node, &address);
+                    described
+                        .and_then(|described| described.with_store(node, StoreId(store)))
+                        .unwrap_or(membership)
+                })
         },
     )
 }
@@ -100,24 +105,42 @@ proptest! {
 
 #[test]
 fn decode_excessive_count_fails_before_allocating() {
-    let beyond = [&[1][..], &(Membership::MEMBERS_MAX as u32 + 1).to_le_bytes()].concat();
+    let beyond = [
+        &[1][..],
+        &(Membership::MEMBERS_MAX as u32 + 1).to_le_bytes(),
+    ]
+    .concat();
     let refused = Membership::decode(&beyond).expect_err("the count exceeds the limit");
-    assert!(refused.to_string().starts_with("not a membership: it has too many members"));
+    assert!(
+        refused
+            .to_string()
+            .starts_with("not a membership: it has too many members")
+    );
 }
 
 #[test]
 fn decode_trailing_bytes_fails() {
-    let longer = [&new(vec![NodeId(1)], Vec::new(), Vec::new()).encode()[..], &[0]].concat();
+    let longer = [
+        &new(vec![NodeId(1)], Vec::new(), Vec::new()).encode()[..],
+        &[0],
+    ]
+    .concat();
     assert!(Membership::decode(&longer).is_err());
 }
 
 /// The encoding is on disk and on the wire. If this test fails, raise the format versions instead of updating the expected bytes.
 #[test]
 fn membership_encoding_matches_golden_bytes() {
-    assert_eq!(PROTOCOL_VERSION, 1, "the bytes below are those of version 1");
-    let sets = [&[1, 2][..], &[1, 3], &[4]].map(|ids| ids.iter().copied().map(NodeId).collect::<Vec<_>>());
+    assert_eq!(
+        PROTOCOL_VERSION, 1,
+        "the bytes below are those of version 1"
+    );
+    let sets =
+        [&[1, 2][..], &[1, 3], &[4]].map(|ids| ids.iter().copied().map(NodeId).collect::<Vec<_>>());
     let [voters, outgoing, learners] = sets;
-    let membership = new(voters, outgoing, learners).with_address(NodeId(2), "b:7").unwrap();
+    let membership = new(voters, outgoing, learners)
+        .with_address(NodeId(2), "b:7")
+        .unwrap();
     let membership = membership.with_store(NodeId(2), StoreId(0x0123)).unwrap();
     let expected = "
         01
@@ -125,5 +148,8 @@ fn membership_encoding_matches_golden_bytes() {
         02000000 0100000000000000 0300000000000000
         01000000 0400000000000000
         01000000 0200000000000000 23010000000000000000000000000000 03 623a37";
-    assert_eq!(format!("{:x}", membership.encode()), expected.split_whitespace().collect::<String>());
+    assert_eq!(
+        format!("{:x}", membership.encode()),
+        expected.split_whitespace().collect::<String>()
+    );
 }

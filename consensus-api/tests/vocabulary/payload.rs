@@ -19,7 +19,8 @@ fn values() -> impl Strategy<Value = Command> {
         Just(Command::Nothing),
         (".{0,12}", prop::collection::vec(any::<u8>(), 0..20))
             .prop_map(|(key, value)| Command::Put { key, value }),
-        prop::collection::btree_map(any::<i64>(), any::<Option<bool>>(), 0..6).prop_map(Command::Many),
+        prop::collection::btree_map(any::<i64>(), any::<Option<bool>>(), 0..6)
+            .prop_map(Command::Many),
     ]
 }
 
@@ -112,9 +113,17 @@ enum Ambiguous {
 fn encode_undecodable_value_fails() {
     for value in [Ambiguous::Number(5), Ambiguous::Text("five".to_owned())] {
         assert!(value.encode(&mut BytesMut::new()).is_err());
-        let refused = value.into_bytes().expect_err("the value does not decode").to_string();
-        assert!(refused.contains("::Ambiguous`") && refused.contains("`untagged`"), "{refused}");
+        let refused = value
+            .into_bytes()
+            .expect_err("the value does not decode")
+            .to_string();
+        assert!(
+            refused.contains("::Ambiguous`") && refused.contains("`untagged`"),
+            "{refused}"
+        );
     }
-    let bytes = Command::Nothing.into_bytes().expect("the earlier failures leave nothing in the buffer");
+    let bytes = Command::Nothing
+        .into_bytes()
+        .expect("the earlier failures leave nothing in the buffer");
     assert_eq!(bytes, encoded(&Command::Nothing));
 }

@@ -115,12 +115,18 @@ fn decode_and_compare(bytes: &Bytes) -> Result<(), TestCaseError> {
 /// Computes CRC32C bit by bit, so that the golden bytes do not depend on the library under test.
 fn crc32c_by_hand(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |crc, byte| {
-        (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ if crc & 1 == 1 { 0x82f6_3b78 } else { 0 })
+        (0..8).fold(crc ^ u32::from(*byte), |crc, _| {
+            (crc >> 1) ^ if crc & 1 == 1 { 0x82f6_3b78 } else { 0 }
+        })
     })
 }
 
 fn golden_entry() -> Entry {
-    let proposal = ProposalId { node: NodeId(0x21), incarnation: Incarnation(0x22), sequence: 0x23 };
+    let proposal = ProposalId {
+        node: NodeId(0x21),
+        incarnation: Incarnation(0x22),
+        sequence: 0x23,
+    };
     let body = Bytes::from_static(b"\x03\0\0\0add\x01\0\0\0x");
     Entry {
         generation: Generation::new(0x11, NodeId(0x12)),
@@ -149,7 +155,10 @@ fn record_encoding_matches_golden_bytes() {
     ];
     let golden = golden.concat();
     assert_eq!(encoded(&golden_entry())[..], golden[..]);
-    assert_eq!(golden[4..8], crc32c_by_hand(&golden[CHECKED_FROM..]).to_le_bytes());
+    assert_eq!(
+        golden[4..8],
+        crc32c_by_hand(&golden[CHECKED_FROM..]).to_le_bytes()
+    );
     assert_eq!(record::decode(&mut golden.into()), Ok(golden_entry()));
 }
 
@@ -158,7 +167,10 @@ fn decode_unknown_kind_reports_kind() {
     for kind in [0, 6, 255] {
         let mut bytes = encoded(&golden_entry());
         bytes[CHECKED_FROM] = kind;
-        assert_eq!(record::decode(&mut bytes.freeze()), Err(RecordError::Kind { kind }));
+        assert_eq!(
+            record::decode(&mut bytes.freeze()),
+            Err(RecordError::Kind { kind })
+        );
     }
 }
 
@@ -169,7 +181,11 @@ fn decode_nonzero_reserved_field_fails() {
         bytes[at] = 1;
         let checksum = crc32c_by_hand(&bytes[CHECKED_FROM..]);
         bytes[4..8].copy_from_slice(&checksum.to_le_bytes());
-        assert_eq!(record::decode(&mut bytes.freeze()), Err(RecordError::Reserved), "byte {at}");
+        assert_eq!(
+            record::decode(&mut bytes.freeze()),
+            Err(RecordError::Reserved),
+            "byte {at}"
+        );
     }
 }
 
@@ -179,7 +195,10 @@ fn decode_header_with_excessive_length_fails() {
     for bytes_stated in [BODY_BYTES_MAX + 1, u32::MAX as usize] {
         let mut bytes = encoded(&golden_entry());
         bytes[..4].copy_from_slice(&(bytes_stated as u32).to_le_bytes());
-        let refused = RecordError::TooLarge { bytes: bytes_stated, bytes_max: BODY_BYTES_MAX };
+        let refused = RecordError::TooLarge {
+            bytes: bytes_stated,
+            bytes_max: BODY_BYTES_MAX,
+        };
         assert_eq!(record::decode_header(&bytes[..HEADER_BYTES]), Err(refused));
         assert_eq!(record::decode(&mut bytes.freeze()), Err(refused));
     }
@@ -190,7 +209,10 @@ fn decode_with_maximum_length_reports_short() {
     let mut bytes = encoded(&golden_entry());
     bytes[..4].copy_from_slice(&(BODY_BYTES_MAX as u32).to_le_bytes());
     let (have, need) = (bytes.len(), HEADER_BYTES + BODY_BYTES_MAX);
-    assert_eq!(record::decode(&mut bytes.freeze()), Err(RecordError::Short { have, need }));
+    assert_eq!(
+        record::decode(&mut bytes.freeze()),
+        Err(RecordError::Short { have, need })
+    );
 }
 
 #[test]

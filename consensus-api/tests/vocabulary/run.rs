@@ -3,11 +3,17 @@
 use bytes::Bytes;
 use quorate_consensus_api::record::run::{self, Joint, Run};
 use quorate_consensus_api::record::{HEADER_BYTES, RecordError};
-use quorate_consensus_api::{Entry, EntryKind, Generation, Incarnation, Index, LogTime, NodeId, ProposalId};
+use quorate_consensus_api::{
+    Entry, EntryKind, Generation, Incarnation, Index, LogTime, NodeId, ProposalId,
+};
 
 /// Returns an entry with a body of `bytes` bytes that can share a run with the entries at neighbouring indices.
 fn entry(index: u64, bytes: usize) -> Entry {
-    let proposal = ProposalId { node: NodeId(3), incarnation: Incarnation(9), sequence: index * 2 };
+    let proposal = ProposalId {
+        node: NodeId(3),
+        incarnation: Incarnation(9),
+        sequence: index * 2,
+    };
     let body = Bytes::from(vec![index as u8; bytes]);
     let mut entry = Entry::new(EntryKind::Commands, 1, proposal, LogTime(index * 100), body);
     (entry.index, entry.generation) = (Index(index), Generation::new(4, NodeId(3)));
@@ -26,7 +32,9 @@ fn encoded(entries: &[Entry], bytes_max: usize) -> (Vec<u8>, u16) {
 }
 
 fn decoded(bytes: &[u8], delta_count: u16) -> Result<Vec<Entry>, RecordError> {
-    Run::decode(bytes, delta_count)?.each(Bytes::copy_from_slice).collect()
+    Run::decode(bytes, delta_count)?
+        .each(Bytes::copy_from_slice)
+        .collect()
 }
 
 #[test]
@@ -47,13 +55,24 @@ fn run_round_trips_up_to_byte_limit() {
 fn bit_flip_in_run_never_changes_proposed_content() {
     let entries = [entry(5, 20), entry(6, 3)];
     let (bytes, delta_count) = encoded(&entries, usize::MAX);
-    let fixed = |entry: &Entry| (entry.checksum, entry.body.clone(), entry.proposal, entry.time);
+    let fixed = |entry: &Entry| {
+        (
+            entry.checksum,
+            entry.body.clone(),
+            entry.proposal,
+            entry.time,
+        )
+    };
     for bit in 0..bytes.len() * 8 {
         let mut damaged = bytes.clone();
         damaged[bit / 8] ^= 1 << (bit % 8);
         // The transport or storage that holds the run covers generation and index.
         let is_covered = !(8..32).contains(&(bit / 8));
-        assert_eq!(run::check(&damaged, delta_count).is_err(), is_covered, "bit {bit}");
+        assert_eq!(
+            run::check(&damaged, delta_count).is_err(),
+            is_covered,
+            "bit {bit}"
+        );
         if let Ok(read) = decoded(&damaged, delta_count) {
             assert!(!is_covered, "bit {bit} flipped without detection");
             assert!(read.iter().map(fixed).eq(entries.iter().map(fixed)));
@@ -63,9 +82,17 @@ fn bit_flip_in_run_never_changes_proposed_content() {
 
 #[test]
 fn check_verifies_runs_even_of_unknown_kind() {
-    let entries_upto =
-        |count: u64| (1..=count).map(|index| entry(index, index as usize % 30)).collect::<Vec<_>>();
-    for entries in [entries_upto(1), entries_upto(63), entries_upto(64), entries_upto(200)] {
+    let entries_upto = |count: u64| {
+        (1..=count)
+            .map(|index| entry(index, index as usize % 30))
+            .collect::<Vec<_>>()
+    };
+    for entries in [
+        entries_upto(1),
+        entries_upto(63),
+        entries_upto(64),
+        entries_upto(200),
+    ] {
         let (mut bytes, delta_count) = encoded(&entries, usize::MAX);
         let mut joint = Joint::default();
         entries.iter().for_each(|entry| joint.push(entry.checksum));
@@ -75,10 +102,15 @@ fn check_verifies_runs_even_of_unknown_kind() {
         bytes.push(0);
         assert!(run::check(&bytes, delta_count).is_err());
     }
-    let checksums: Vec<u8> =
-        entries_upto(200).iter().flat_map(|entry| entry.checksum.to_le_bytes()).collect();
+    let checksums: Vec<u8> = entries_upto(200)
+        .iter()
+        .flat_map(|entry| entry.checksum.to_le_bytes())
+        .collect();
     let (bytes, delta_count) = encoded(&entries_upto(200), usize::MAX);
-    assert_eq!(run::check(&bytes, delta_count), Ok(crc32c::crc32c(&checksums)));
+    assert_eq!(
+        run::check(&bytes, delta_count),
+        Ok(crc32c::crc32c(&checksums))
+    );
     // An entry of an unknown kind does not decode, but its checksum can still be verified.
     let (mut newer, _) = encoded(&entries_upto(1), usize::MAX);
     newer[32] = 99;

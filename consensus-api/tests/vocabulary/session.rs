@@ -7,13 +7,21 @@ use quorate_consensus_api::{
 };
 
 fn op() -> impl Strategy<Value = SessionOp> {
-    let session =
-        (any::<u64>(), any::<u32>()).prop_map(|(index, offset)| SessionId { index: Index(index), offset });
+    let session = (any::<u64>(), any::<u32>()).prop_map(|(index, offset)| SessionId {
+        index: Index(index),
+        offset,
+    });
     prop_oneof![
         any::<u64>().prop_map(|idle_max_ms| SessionOp::Open { idle_max_ms }),
-        (session.clone(), any::<u64>(), any::<u64>()).prop_map(|(session, sequence, acknowledged)| {
-            SessionOp::Command { session, sequence, acknowledged }
-        }),
+        (session.clone(), any::<u64>(), any::<u64>()).prop_map(
+            |(session, sequence, acknowledged)| {
+                SessionOp::Command {
+                    session,
+                    sequence,
+                    acknowledged,
+                }
+            }
+        ),
         session.prop_map(|session| SessionOp::Close { session }),
     ]
 }
@@ -50,11 +58,21 @@ proptest! {
 /// The encoding is on disk and on the wire. If this test fails, raise the format versions instead of updating the expected bytes.
 #[test]
 fn session_op_encoding_matches_golden_bytes() {
-    assert_eq!(PROTOCOL_VERSION, 1, "the bytes below are those of version 1");
-    let session = SessionId { index: Index(0x11), offset: 0x22 };
+    assert_eq!(
+        PROTOCOL_VERSION, 1,
+        "the bytes below are those of version 1"
+    );
+    let session = SessionId {
+        index: Index(0x11),
+        offset: 0x22,
+    };
     let ops = [
         SessionOp::Open { idle_max_ms: 0x33 },
-        SessionOp::Command { session, sequence: 0x44, acknowledged: 0x55 },
+        SessionOp::Command {
+            session,
+            sequence: 0x44,
+            acknowledged: 0x55,
+        },
         SessionOp::Close { session },
     ];
     let bytes = ops.map(|op| {
@@ -68,5 +86,9 @@ fn session_op_encoding_matches_golden_bytes() {
         "03110000000000000022000000",
     ];
     assert_eq!(bytes, expected);
-    assert!((4..=255_u8).chain([0]).all(|kind| SessionOp::decode(&mut vec![kind; 99].into()).is_err()));
+    assert!(
+        (4..=255_u8)
+            .chain([0])
+            .all(|kind| SessionOp::decode(&mut vec![kind; 99].into()).is_err())
+    );
 }

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use quorate_consensus_api::{
-    Batch, ClusterName, EngineName, Entry, Generation, Identity, Incarnation, Index, LogReader, LogStorage,
-    NodeId, Op, Recovered, Simple, SimpleLog, StorageError, StoreId, WriteSeq,
+    Batch, ClusterName, EngineName, Entry, Generation, Identity, Incarnation, Index, LogReader,
+    LogStorage, NodeId, Op, Recovered, Simple, SimpleLog, StorageError, StoreId, WriteSeq,
 };
 
 /// The calls that a [`Gated`] log has received.
@@ -35,7 +35,9 @@ impl Gated {
     }
 
     fn finish_write(&self, result: io::Result<()>) {
-        let gate = self.calls(|calls| calls.gate.take()).expect("a write is in progress");
+        let gate = self
+            .calls(|calls| calls.gate.take())
+            .expect("a write is in progress");
         gate.send(result).expect("the write waits");
     }
 
@@ -55,9 +57,15 @@ impl SimpleLog for Gated {
         let (gate, opened) = oneshot::channel();
         self.calls(|calls| {
             calls.started.push(batch);
-            assert!(calls.gate.replace(gate).is_none(), "2 writes ran concurrently");
+            assert!(
+                calls.gate.replace(gate).is_none(),
+                "2 writes ran concurrently"
+            );
         });
-        opened.await.expect("the test opens every gate").map_err(StorageError::io("cannot write", "log"))
+        opened
+            .await
+            .expect("the test opens every gate")
+            .map_err(StorageError::io("cannot write", "log"))
     }
 
     async fn read(&self, range: Range<Index>, _: usize) -> Result<Vec<Entry>, StorageError> {
@@ -84,7 +92,11 @@ struct Fixture {
 impl Fixture {
     fn new() -> Self {
         let log = Gated::default();
-        Self { storage: Simple::new(log.clone()), log, wakes: Arc::default() }
+        Self {
+            storage: Simple::new(log.clone()),
+            log,
+            wakes: Arc::default(),
+        }
     }
 
     fn poll(&mut self) -> Poll<Result<WriteSeq, StorageError>> {
@@ -93,7 +105,9 @@ impl Fixture {
     }
 
     fn submit(&mut self, seq: u64) {
-        self.storage.submit(WriteSeq(seq), batch(seq)).expect("not poisoned");
+        self.storage
+            .submit(WriteSeq(seq), batch(seq))
+            .expect("not poisoned");
     }
 
     fn wakes(&self) -> usize {
@@ -126,14 +140,21 @@ fn writes_run_sequentially_in_order() {
     assert_eq!(fixture.log.started(), [batch(1)]);
     fixture.submit(4);
     assert!(fixture.poll().is_pending());
-    assert_eq!(fixture.log.started(), [batch(1)], "the second write waits for the first");
+    assert_eq!(
+        fixture.log.started(),
+        [batch(1)],
+        "the second write waits for the first"
+    );
     fixture.log.finish_write(Ok(()));
     assert_eq!(durable(fixture.poll()), 1);
     assert!(fixture.poll().is_pending());
     assert_eq!(fixture.log.started(), [batch(1), batch(4)]);
     fixture.log.finish_write(Ok(()));
     assert_eq!(durable(fixture.poll()), 4);
-    assert!(fixture.poll().is_pending(), "no further write became durable");
+    assert!(
+        fixture.poll().is_pending(),
+        "no further write became durable"
+    );
 }
 
 #[test]
@@ -149,7 +170,10 @@ fn batches_queued_during_write_are_merged() {
     assert_eq!(durable(fixture.poll()), 9);
     let started = fixture.log.started();
     assert_eq!(started.len(), 2);
-    assert_eq!(started[1], (2..=9).flat_map(|seq| batch(seq).into_ops()).collect());
+    assert_eq!(
+        started[1],
+        (2..=9).flat_map(|seq| batch(seq).into_ops()).collect()
+    );
 }
 
 #[test]
@@ -174,11 +198,27 @@ fn failed_write_is_reported_once_and_poisons_storage() {
     assert!(fixture.poll().is_pending());
     fixture.submit(2);
     fixture.log.finish_write(disk_error());
-    assert!(matches!(fixture.poll(), Poll::Ready(Err(StorageError::Io { .. }))));
-    assert!(matches!(fixture.poll(), Poll::Ready(Err(StorageError::Poisoned))));
-    assert!(matches!(fixture.storage.submit(WriteSeq(3), batch(3)), Err(StorageError::Poisoned)));
-    assert!(matches!(fixture.poll(), Poll::Ready(Err(StorageError::Poisoned))));
-    assert_eq!(fixture.log.started(), [batch(1)], "nothing is written after a failure");
+    assert!(matches!(
+        fixture.poll(),
+        Poll::Ready(Err(StorageError::Io { .. }))
+    ));
+    assert!(matches!(
+        fixture.poll(),
+        Poll::Ready(Err(StorageError::Poisoned))
+    ));
+    assert!(matches!(
+        fixture.storage.submit(WriteSeq(3), batch(3)),
+        Err(StorageError::Poisoned)
+    ));
+    assert!(matches!(
+        fixture.poll(),
+        Poll::Ready(Err(StorageError::Poisoned))
+    ));
+    assert_eq!(
+        fixture.log.started(),
+        [batch(1)],
+        "nothing is written after a failure"
+    );
 }
 
 #[test]
@@ -186,8 +226,13 @@ fn write_to_full_disk_reports_full() {
     let mut fixture = Fixture::new();
     fixture.submit(1);
     assert!(fixture.poll().is_pending());
-    fixture.log.finish_write(Err(io::ErrorKind::StorageFull.into()));
-    assert!(matches!(fixture.poll(), Poll::Ready(Err(StorageError::Full { .. }))));
+    fixture
+        .log
+        .finish_write(Err(io::ErrorKind::StorageFull.into()));
+    assert!(matches!(
+        fixture.poll(),
+        Poll::Ready(Err(StorageError::Full { .. }))
+    ));
 }
 
 #[test]
@@ -197,7 +242,9 @@ fn read_during_write_does_not_wait() {
     assert!(fixture.poll().is_pending());
     let reader = fixture.storage.reader().clone();
     let read = reader.read(Index(7)..Index(8), usize::MAX).now_or_never();
-    let entries = read.expect("the read does not wait").expect("the log can be read");
+    let entries = read
+        .expect("the read does not wait")
+        .expect("the log can be read");
     assert_eq!(entries, [Entry::noop(Generation::ZERO, Index(7))]);
 }
 
@@ -211,9 +258,15 @@ fn attach_after_reader_is_created_fails() {
         incarnation: Incarnation(1),
     };
     let mut fixture = Fixture::new();
-    assert_eq!(fixture.storage.attach(&identity).expect("a new log"), Recovered::default());
+    assert_eq!(
+        fixture.storage.attach(&identity).expect("a new log"),
+        Recovered::default()
+    );
     let reader = fixture.storage.reader();
-    assert!(matches!(fixture.storage.attach(&identity), Err(StorageError::Unsupported { .. })));
+    assert!(matches!(
+        fixture.storage.attach(&identity),
+        Err(StorageError::Unsupported { .. })
+    ));
     assert_eq!(fixture.log.calls(|calls| calls.attached), 1);
     drop(reader);
 }
@@ -223,7 +276,10 @@ fn queued_hard_states_keep_only_newest() {
     let mut fixture = Fixture::new();
     let hard_state = |byte: u8| Batch::from_iter([Op::HardState(Bytes::copy_from_slice(&[byte]))]);
     for byte in 1..=3 {
-        fixture.storage.submit(WriteSeq(u64::from(byte)), hard_state(byte)).expect("not poisoned");
+        fixture
+            .storage
+            .submit(WriteSeq(u64::from(byte)), hard_state(byte))
+            .expect("not poisoned");
     }
     assert!(fixture.poll().is_pending());
     assert_eq!(fixture.log.started(), [hard_state(3)]);

@@ -22,18 +22,36 @@ pub(crate) fn indices() -> impl Strategy<Value = Index> {
 
 /// Generates entries of several kinds with short bodies.
 pub(crate) fn entries() -> impl Strategy<Value = Entry> {
-    let kinds = prop_oneof![Just(EntryKind::Commands), Just(EntryKind::Noop), Just(EntryKind::Membership)];
-    let proposals = (any::<u64>(), any::<u64>(), any::<u64>()).prop_map(|(node, incarnation, sequence)| {
-        ProposalId { node: NodeId(node), incarnation: Incarnation(incarnation), sequence }
-    });
+    let kinds = prop_oneof![
+        Just(EntryKind::Commands),
+        Just(EntryKind::Noop),
+        Just(EntryKind::Membership)
+    ];
+    let proposals =
+        (any::<u64>(), any::<u64>(), any::<u64>()).prop_map(|(node, incarnation, sequence)| {
+            ProposalId {
+                node: NodeId(node),
+                incarnation: Incarnation(incarnation),
+                sequence,
+            }
+        });
     let bodies = prop::collection::vec(any::<u8>(), 0..24).prop_map(Bytes::from);
-    (generations(), 1..INDEX_END, kinds, any::<u32>(), proposals, any::<u64>(), bodies).prop_map(
-        |(generation, index, kind, count, proposal, time, body)| Entry {
-            generation,
-            index: Index(index),
-            ..Entry::new(kind, count, proposal, LogTime(time), body)
-        },
+    (
+        generations(),
+        1..INDEX_END,
+        kinds,
+        any::<u32>(),
+        proposals,
+        any::<u64>(),
+        bodies,
     )
+        .prop_map(
+            |(generation, index, kind, count, proposal, time, body)| Entry {
+                generation,
+                index: Index(index),
+                ..Entry::new(kind, count, proposal, LogTime(time), body)
+            },
+        )
 }
 
 /// Generates log operations, mostly puts.

@@ -17,13 +17,43 @@ fn timing_check_names_invalid_field() {
     let default = Timing::default();
     assert_eq!(invalid_field(default), None);
     let long = Duration::MAX;
-    assert_eq!(invalid_field(Timing { heartbeat: Duration::ZERO, ..default }), Some("heartbeat"));
-    assert_eq!(invalid_field(Timing { heartbeat: long, ..default }), Some("election_timeout_min"));
-    assert_eq!(invalid_field(Timing { election_timeout_min: long, ..default }), Some("election_timeout_max"));
-    let (just, short) = (Duration::from_millis(200), Duration::from_nanos(199_999_999));
-    assert_eq!(invalid_field(Timing { election_timeout_min: just, ..default }), None);
     assert_eq!(
-        invalid_field(Timing { election_timeout_min: short, ..default }),
+        invalid_field(Timing {
+            heartbeat: Duration::ZERO,
+            ..default
+        }),
+        Some("heartbeat")
+    );
+    assert_eq!(
+        invalid_field(Timing {
+            heartbeat: long,
+            ..default
+        }),
+        Some("election_timeout_min")
+    );
+    assert_eq!(
+        invalid_field(Timing {
+            election_timeout_min: long,
+            ..default
+        }),
+        Some("election_timeout_max")
+    );
+    let (just, short) = (
+        Duration::from_millis(200),
+        Duration::from_nanos(199_999_999),
+    );
+    assert_eq!(
+        invalid_field(Timing {
+            election_timeout_min: just,
+            ..default
+        }),
+        None
+    );
+    assert_eq!(
+        invalid_field(Timing {
+            election_timeout_min: short,
+            ..default
+        }),
         Some("election_timeout_min")
     );
 }
@@ -32,13 +62,20 @@ fn timing_check_names_invalid_field() {
 fn restarted_member_with_leases_delays_voting() {
     let (timing, now) = (Timing::default(), Time(7_000_000_000));
     let lease_end = now + timing.election_timeout_min;
-    for (has_leases, is_only_voter, votes_from) in
-        [(false, false, now), (true, false, lease_end), (false, true, now), (true, true, lease_end)]
-    {
+    for (has_leases, is_only_voter, votes_from) in [
+        (false, false, now),
+        (true, false, lease_end),
+        (false, true, now),
+        (true, true, lease_end),
+    ] {
         let mut timers = ElectionTimers::new(timing, now, 1, NodeId(1));
         timers.resume(has_leases, is_only_voter);
         assert_eq!(timers.votes_from, votes_from);
-        assert_eq!(timers.election == votes_from, is_only_voter, "others wait for a leader first");
+        assert_eq!(
+            timers.election == votes_from,
+            is_only_voter,
+            "others wait for a leader first"
+        );
     }
 }
 

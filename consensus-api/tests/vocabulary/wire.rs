@@ -58,19 +58,37 @@ fn enum_is_encoded_as_kind_padding_and_fields() {
     assert_bytes::<Plain, _>(Sample::Empty, b"\x01\0\0");
     assert_bytes::<Plain, _>(Sample::Named("ab".into()), b"\x02\0ab");
     assert_bytes::<Plain, _>(Sample::Switch { is_on: true }, b"\x04\x09");
-    assert_eq!(decode::<Plain, Sample>(b"\x05"), Err(MessageError("unknown kind of Sample")));
+    assert_eq!(
+        decode::<Plain, Sample>(b"\x05"),
+        Err(MessageError("unknown kind of Sample"))
+    );
 }
 
 #[test]
 fn nonzero_padding_is_accepted_only_if_unused() {
     assert!(decode::<Plain, Sample>(b"\x01\0\x01").is_err());
-    assert_eq!(decode::<Plain, _>(b"\x02\x01a"), Ok(Sample::Named("a".into())));
+    assert_eq!(
+        decode::<Plain, _>(b"\x02\x01a"),
+        Ok(Sample::Named("a".into()))
+    );
 }
 
 #[test]
 fn foreign_struct_is_encoded_in_order_of_table() {
-    assert_bytes::<ForeignFields, _>(Foreign { number: 7, is_set: true }, b"\x01\x07");
-    assert_eq!(decode::<ForeignFields, _>(b"\x02\x07"), Ok(Foreign { number: 7, is_set: true }));
+    assert_bytes::<ForeignFields, _>(
+        Foreign {
+            number: 7,
+            is_set: true,
+        },
+        b"\x01\x07",
+    );
+    assert_eq!(
+        decode::<ForeignFields, _>(b"\x02\x07"),
+        Ok(Foreign {
+            number: 7,
+            is_set: true
+        })
+    );
 }
 
 #[test]

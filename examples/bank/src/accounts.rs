@@ -38,28 +38,45 @@ pub(crate) async fn transfer(
 ) -> Result<bool, Error> {
     table
         .transact_as(name, async |t| {
-            let Some(left) = existing_balance(t, from).await?.checked_sub(amount) else { return Ok(false) };
+            let Some(left) = existing_balance(t, from).await?.checked_sub(amount) else {
+                return Ok(false);
+            };
             t.put(key(from), left)?;
             let balance = existing_balance(t, to).await?.checked_add(amount);
-            t.put(key(to), balance.ok_or_else(|| refused(to, "cannot hold that much"))?)?;
+            t.put(
+                key(to),
+                balance.ok_or_else(|| refused(to, "cannot hold that much"))?,
+            )?;
             Ok(true)
         })
         .await
 }
 
 async fn existing_balance(transaction: &mut Transaction, account: u32) -> Result<u64, Error> {
-    transaction.get(key(account)).await?.ok_or_else(|| refused(account, "does not exist"))
+    transaction
+        .get(key(account))
+        .await?
+        .ok_or_else(|| refused(account, "does not exist"))
 }
 
 /// Returns the current balance of an account.
 pub(crate) async fn balance(table: &Table, account: u32) -> Result<u64, Error> {
-    table.read([key(account)]).await?.get(key(account))?.ok_or_else(|| refused(account, "does not exist"))
+    table
+        .read([key(account)])
+        .await?
+        .get(key(account))?
+        .ok_or_else(|| refused(account, "does not exist"))
 }
 
 /// Scans all accounts at a single timestamp, without locks, and passes each number and balance to `visit`. Returns the number of accounts
 /// and the sum of their balances.
-pub(crate) async fn audit(table: &Table, mut visit: impl FnMut(u32, u64)) -> Result<(u64, u128), Error> {
-    let mut scan = table.scan(KeyRange::new(key(0), format!("{PREFIX}~"))).await?;
+pub(crate) async fn audit(
+    table: &Table,
+    mut visit: impl FnMut(u32, u64),
+) -> Result<(u64, u128), Error> {
+    let mut scan = table
+        .scan(KeyRange::new(key(0), format!("{PREFIX}~")))
+        .await?;
     let (mut accounts, mut total) = (0, 0);
     while let Some(page) = scan.next_page().await? {
         for entry in page {
@@ -74,5 +91,7 @@ pub(crate) async fn audit(table: &Table, mut visit: impl FnMut(u32, u64)) -> Res
 }
 
 fn refused(account: u32, problem: &str) -> Error {
-    Error::Refused { reason: format!("account {account} {problem}") }
+    Error::Refused {
+        reason: format!("account {account} {problem}"),
+    }
 }

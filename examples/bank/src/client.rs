@@ -17,7 +17,13 @@ use crate::{CLUSTER, Failure, accounts};
 #[group(skip)]
 pub(crate) struct Options {
     /// The client addresses of some hosts, separated by commas
-    #[arg(short, long = "endpoint", global = true, env = "BANK_ENDPOINTS", value_name = "ADDRESS")]
+    #[arg(
+        short,
+        long = "endpoint",
+        global = true,
+        env = "BANK_ENDPOINTS",
+        value_name = "ADDRESS"
+    )]
     #[arg(default_value = "127.0.0.1:6401", value_delimiter = ',', value_parser = address::connect)]
     endpoints: Vec<String>,
     /// The client's secret
@@ -73,21 +79,37 @@ async fn connect(options: Options) -> Result<Table, Failure> {
 /// Runs a command, and prints its result.
 pub(crate) async fn run(options: Options, command: Command) -> Result<(), Failure> {
     let table = connect(options).await?;
-    let describe = |is_transferred| if is_transferred { "transferred" } else { "insufficient funds" };
+    let describe = |is_transferred| {
+        if is_transferred {
+            "transferred"
+        } else {
+            "insufficient funds"
+        }
+    };
     let result = match command {
         Command::Open { count, balance } => {
             accounts::open(&table, count, balance).await?;
             format!("{count} accounts are open")
         }
         Command::Name { from } => table.name(accounts::key(from)).to_string(),
-        Command::Transfer { from, to, amount, name } => {
+        Command::Transfer {
+            from,
+            to,
+            amount,
+            name,
+        } => {
             let name = name.unwrap_or_else(|| table.name(accounts::key(from)));
             describe(accounts::transfer(&table, &name, from, to, amount).await?).to_owned()
         }
-        Command::Outcome { name } => table.outcome(&name).await?.map_or("not executed", describe).to_owned(),
+        Command::Outcome { name } => table
+            .outcome(&name)
+            .await?
+            .map_or("not executed", describe)
+            .to_owned(),
         Command::Balance { account } => accounts::balance(&table, account).await?.to_string(),
         Command::Audit { list } => {
-            let print = |account, balance| _ = list.then(|| writeln!(stdout(), "{account} {balance}"));
+            let print =
+                |account, balance| _ = list.then(|| writeln!(stdout(), "{account} {balance}"));
             let (accounts, total) = accounts::audit(&table, print).await?;
             format!("{accounts} accounts, total {total}")
         }

@@ -29,11 +29,16 @@ enum Report {
 
 /// Runs transfers and audits forever. Errors are ignored, because a failed transfer is applied completely or not at all.
 async fn work(table: Table, mut random: Prng, reports: Sender<Report>) {
-    while accounts::open(&table, ACCOUNTS, OPENING_BALANCE).await.is_err() {}
+    while accounts::open(&table, ACCOUNTS, OPENING_BALANCE)
+        .await
+        .is_err()
+    {}
     let (auditor, sums) = (table.clone(), reports.clone());
     tokio::spawn(async move {
         loop {
-            let _ = accounts::audit(&auditor, |_, _| ()).await.map(|(_, sum)| sums.send(Report::Sum(sum)));
+            let _ = accounts::audit(&auditor, |_, _| ())
+                .await
+                .map(|(_, sum)| sums.send(Report::Sum(sum)));
             tokio::time::sleep(Duration::from_millis(300)).await;
         }
     });
@@ -54,12 +59,23 @@ fn start(
     network: &LocalNetwork,
     reports: Sender<Report>,
 ) -> Result<Runtime, Failure> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?;
     let _entered = runtime.enter();
     let logs = SharedFileLog::open(directory.join(id.to_string()))?;
-    let host =
-        Host::builder(CLUSTER, id).storage(logs).transport(network.transport(id)).engine::<Raft>().start()?;
-    let table = Table::new(Partitions::<Tablet>::open(&host).hosts(MEMBERS).by_hash(16).start()?)?;
+    let host = Host::builder(CLUSTER, id)
+        .storage(logs)
+        .transport(network.transport(id))
+        .engine::<Raft>()
+        .start()?;
+    let table = Table::new(
+        Partitions::<Tablet>::open(&host)
+            .hosts(MEMBERS)
+            .by_hash(16)
+            .start()?,
+    )?;
     runtime.spawn(work(table, Prng(id), reports));
     Ok(runtime)
 }
@@ -79,9 +95,13 @@ fn watch(when: &str, reports: &Receiver<Report>) -> Result<(), Failure> {
 }
 
 pub(crate) fn run() -> Result<(), Failure> {
-    let (directory, network, (sender, reports)) = (tempfile::tempdir()?, LocalNetwork::new(), channel());
+    let (directory, network, (sender, reports)) =
+        (tempfile::tempdir()?, LocalNetwork::new(), channel());
     let start = |id| start(id, directory.path(), &network, sender.clone());
-    let mut members = MEMBERS.into_iter().map(start).collect::<Result<Vec<_>, _>>()?;
+    let mut members = MEMBERS
+        .into_iter()
+        .map(start)
+        .collect::<Result<Vec<_>, _>>()?;
     watch("with all members", &reports)?;
     for id in MEMBERS {
         drop(members.remove(0));

@@ -96,7 +96,9 @@ impl Planner {
 }
 
 #[derive(clap::Args)]
-#[command(next_help_heading = "Secrets (without a secret for clients, every client may administer)")]
+#[command(
+    next_help_heading = "Secrets (without a secret for clients, every client may administer)"
+)]
 struct Secrets {
     /// The secret that all hosts share
     #[arg(long = "peer-secret-file", value_name = "FILE")]
@@ -133,7 +135,9 @@ impl Secrets {
 }
 
 fn peer(text: &str) -> Result<(u64, String), String> {
-    let parts = text.split_once('=').and_then(|(id, address)| Some((id.trim().parse().ok()?, address)));
+    let parts = text
+        .split_once('=')
+        .and_then(|(id, address)| Some((id.trim().parse().ok()?, address)));
     let (id, address) = parts.ok_or("write ID=ADDRESS, such as 1=127.0.0.1:7001")?;
     Ok((id, address::connect(address)?))
 }
@@ -147,8 +151,13 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
 }
 
 async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
-    let (mut terminate, access) = (signal(SignalKind::terminate())?, options.secrets.client_access()?);
-    let mut transport = Tcp::listen(options.listen).await?.with_peers(options.id, &options.peers);
+    let (mut terminate, access) = (
+        signal(SignalKind::terminate())?,
+        options.secrets.client_access()?,
+    );
+    let mut transport = Tcp::listen(options.listen)
+        .await?
+        .with_peers(options.id, &options.peers);
     if let Some(file) = &options.secrets.peer {
         transport = transport.with_secret(Secret::from_file(file)?);
     }
@@ -156,7 +165,12 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
         .engine::<E>()
         .storage(SharedFileLog::open(options.data)?)
         .transport(transport)
-        .group_config(options.zone.into_iter().fold(NodeConfig::default(), NodeConfig::zone))
+        .group_config(
+            options
+                .zone
+                .into_iter()
+                .fold(NodeConfig::default(), NodeConfig::zone),
+        )
         .start()?;
 
     let config = PartitionsConfig::default().planner(options.planner.config());
@@ -164,15 +178,24 @@ async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
     let partitions = if options.join {
         partitions.join().start()?
     } else {
-        partitions.hosts(options.peers.iter().map(|(id, _)| *id)).by_range(options.cuts).start()?
+        partitions
+            .hosts(options.peers.iter().map(|(id, _)| *id))
+            .by_range(options.cuts)
+            .start()?
     };
     let table = Table::new(partitions.clone())?;
 
     let listener = ClientListenerConfig::default().advertised_address(options.advertise);
-    let listener = listener.open_on_host(options.client_listen, &host, access).await?;
+    let listener = listener
+        .open_on_host(options.client_listen, &host, access)
+        .await?;
     table.serve(&listener)?;
     let _page = match options.http {
-        Some(address) => Some(StatusPageConfig::default().open_for_partitions(address, &partitions).await?),
+        Some(address) => Some(
+            StatusPageConfig::default()
+                .open_for_partitions(address, &partitions)
+                .await?,
+        ),
         None => None,
     };
     println!("ready");

@@ -54,13 +54,21 @@ fn run(options: Options) -> Result<(), Failure> {
             log.init();
             Runtime::new()?.block_on(host::run(*options))
         }
-        Some(Command::Client(command)) => Runtime::new()?.block_on(client::run(options.client, command)),
+        Some(Command::Client(command)) => {
+            Runtime::new()?.block_on(client::run(options.client, command))
+        }
     }
 }
 
 fn main() -> ExitCode {
-    let Err(error) = run(command_line::parse()) else { return ExitCode::SUCCESS };
+    let Err(error) = run(command_line::parse()) else {
+        return ExitCode::SUCCESS;
+    };
     print_error("bank", &*error);
     let is_unknown = error.downcast_ref().is_some_and(Error::may_have_happened);
-    if is_unknown { ExitCode::from(OUTCOME_UNKNOWN) } else { ExitCode::FAILURE }
+    if is_unknown {
+        ExitCode::from(OUTCOME_UNKNOWN)
+    } else {
+        ExitCode::FAILURE
+    }
 }

@@ -28,13 +28,21 @@ impl Client {
     fn run(&self, secret: &str, arguments: &[&str]) -> Output {
         let mut command = Command::new(BANK);
         command.current_dir(&self.directory).args(&self.endpoints);
-        command.args(["--timeout=200", "--secret-file", secret]).args(arguments).output().unwrap()
+        command
+            .args(["--timeout=200", "--secret-file", secret])
+            .args(arguments)
+            .output()
+            .unwrap()
     }
 
     #[track_caller]
     fn print(&self, secret: &str, arguments: &[&str]) -> String {
         let output = self.run(secret, arguments);
-        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{arguments:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8(output.stdout).unwrap().trim().to_owned()
     }
 }
@@ -56,9 +64,15 @@ fn check_named_transfers(engine: &str) {
         hosts.write_file(name, name.repeat(16));
     }
     let endpoints = [1, 2, 3].map(|id| hosts.expand(id, "--endpoint={host}:{client}"));
-    let client = Client { directory: hosts.directory().to_owned(), endpoints };
+    let client = Client {
+        directory: hosts.directory().to_owned(),
+        endpoints,
+    };
     (1..=3).for_each(|id| start_host(&mut hosts, id, engine));
-    assert_eq!(client.print("write", &["open", "10"]), "10 accounts are open");
+    assert_eq!(
+        client.print("write", &["open", "10"]),
+        "10 accounts are open"
+    );
 
     let mut names = Vec::new();
     for id in 1..=3 {
@@ -75,18 +89,40 @@ fn check_named_transfers(engine: &str) {
     hosts.kill_all();
     (1..=3).for_each(|id| start_host(&mut hosts, id, engine));
 
-    assert_eq!(client.print("write", &["transfer", "1", "8", "30", "--name", &names[0]]), "transferred");
-    assert_eq!(client.print("write", &["transfer", "1", "8", "30"]), "insufficient funds");
-    assert_eq!(client.print("write", &["outcome", &names[2]]), "transferred");
-    assert_eq!(client.print("write", &["outcome", &client.print("write", &["name", "1"])]), "not executed");
-    assert_eq!(["1", "8"].map(|account| client.print("read", &["balance", account])), ["10", "190"]);
+    assert_eq!(
+        client.print("write", &["transfer", "1", "8", "30", "--name", &names[0]]),
+        "transferred"
+    );
+    assert_eq!(
+        client.print("write", &["transfer", "1", "8", "30"]),
+        "insufficient funds"
+    );
+    assert_eq!(
+        client.print("write", &["outcome", &names[2]]),
+        "transferred"
+    );
+    assert_eq!(
+        client.print(
+            "write",
+            &["outcome", &client.print("write", &["name", "1"])]
+        ),
+        "not executed"
+    );
+    assert_eq!(
+        ["1", "8"].map(|account| client.print("read", &["balance", account])),
+        ["10", "190"]
+    );
     assert_eq!(client.print("read", &["audit"]), "10 accounts, total 1000");
-    for (secret, to, words) in
-        [("read", "2", "may read, not write"), ("write", "10", "account 10 does not exist")]
-    {
+    for (secret, to, words) in [
+        ("read", "2", "may read, not write"),
+        ("write", "10", "account 10 does not exist"),
+    ] {
         let output = client.run(secret, &["transfer", "8", to, "1"]);
         let error = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.code() == Some(1) && error.contains(words), "{error}");
+        assert!(
+            output.status.code() == Some(1) && error.contains(words),
+            "{error}"
+        );
     }
 }
 
@@ -94,5 +130,8 @@ fn check_named_transfers(engine: &str) {
 fn version_flag_alone_prints_name_and_version() {
     let printed = Command::new(BANK).arg("--version").output().unwrap();
     assert!(printed.status.success());
-    assert_eq!(String::from_utf8_lossy(&printed.stdout), concat!("bank ", env!("CARGO_PKG_VERSION"), "\n"));
+    assert_eq!(
+        String::from_utf8_lossy(&printed.stdout),
+        concat!("bank ", env!("CARGO_PKG_VERSION"), "\n")
+    );
 }

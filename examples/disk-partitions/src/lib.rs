@@ -60,8 +60,9 @@ pub struct Texts(Database);
 impl Texts {
     /// Opens or creates the database in `directory`.
     pub fn open(directory: &Path) -> Result<Self, DiskError> {
-        let database =
-            Database::builder().set_cache_size(CACHE_BYTES).create(directory.join("texts.redb"))?;
+        let database = Database::builder()
+            .set_cache_size(CACHE_BYTES)
+            .create(directory.join("texts.redb"))?;
         let transaction = database.begin_write()?;
         transaction.open_table(TEXTS)?;
         transaction.open_table(RECORDS)?;
@@ -75,12 +76,21 @@ impl Texts {
     }
 }
 
-fn get(texts: &impl ReadableTable<&'static [u8], &'static str>, key: &Key) -> Result<String, DiskError> {
-    Ok(texts.get(key.as_ref())?.map(|text| text.value().to_owned()).unwrap_or_default())
+fn get(
+    texts: &impl ReadableTable<&'static [u8], &'static str>,
+    key: &Key,
+) -> Result<String, DiskError> {
+    Ok(texts
+        .get(key.as_ref())?
+        .map(|text| text.value().to_owned())
+        .unwrap_or_default())
 }
 
 impl Command {
-    fn apply(self, texts: &mut Table<'_, &'static [u8], &'static str>) -> Result<Vec<String>, DiskError> {
+    fn apply(
+        self,
+        texts: &mut Table<'_, &'static [u8], &'static str>,
+    ) -> Result<Vec<String>, DiskError> {
         let mut found = Vec::new();
         match self {
             Self::Transaction(operations) => {
@@ -120,7 +130,11 @@ impl DiskPartition for Texts {
         keys
     }
 
-    fn copy_range(&self, range: &KeyRange, bytes_max: usize) -> Result<Option<Page<Command>>, DiskError> {
+    fn copy_range(
+        &self,
+        range: &KeyRange,
+        bytes_max: usize,
+    ) -> Result<Option<Page<Command>>, DiskError> {
         let texts = self.0.begin_read()?.open_table(TEXTS)?;
         let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
         for row in texts.range(range.as_bounds())? {
@@ -132,7 +146,10 @@ impl DiskPartition for Texts {
             bytes += key.value().len() + text.value().len();
             page.push((key.value().into(), text.value().to_owned()));
         }
-        Ok((!page.is_empty()).then(|| Page { command: Command::InsertPage(page), next }))
+        Ok((!page.is_empty()).then(|| Page {
+            command: Command::InsertPage(page),
+            next,
+        }))
     }
 
     fn delete_range(range: KeyRange) -> Command {
@@ -148,7 +165,10 @@ impl DiskStateMachine for Texts {
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         let mut transaction = self.0.begin_write()?;
         transaction.set_durability(Durability::None)?;
-        let (mut texts, mut records) = (transaction.open_table(TEXTS)?, transaction.open_table(RECORDS)?);
+        let (mut texts, mut records) = (
+            transaction.open_table(TEXTS)?,
+            transaction.open_table(RECORDS)?,
+        );
         for (key, value) in batch.apply(|_, command| command.apply(&mut texts))? {
             records.insert(key, &*value)?;
         }
@@ -157,7 +177,12 @@ impl DiskStateMachine for Texts {
     }
 
     fn record(&self, key: u32) -> Result<Option<Vec<u8>>, DiskError> {
-        Ok(self.0.begin_read()?.open_table(RECORDS)?.get(key)?.map(|value| value.value().to_vec()))
+        Ok(self
+            .0
+            .begin_read()?
+            .open_table(RECORDS)?
+            .get(key)?
+            .map(|value| value.value().to_vec()))
     }
 
     /// Commits an empty transaction with a sync, which makes all earlier commits durable.

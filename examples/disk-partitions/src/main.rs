@@ -23,7 +23,11 @@ struct Options {
     #[arg(long, value_name = "FILE")]
     secret_file: PathBuf,
     /// For a client: the client addresses of some hosts, separated by commas
-    #[arg(long = "endpoint", value_name = "ADDRESS", default_value = "127.0.0.1:6401")]
+    #[arg(
+        long = "endpoint",
+        value_name = "ADDRESS",
+        default_value = "127.0.0.1:6401"
+    )]
     #[arg(value_delimiter = ',', value_parser = address::connect)]
     endpoints: Vec<String>,
     #[command(flatten)]
@@ -85,28 +89,52 @@ enum EngineChoice {
 }
 
 fn peer(text: &str) -> Result<(u64, String), String> {
-    let parts = text.split_once('=').and_then(|(id, address)| Some((id.trim().parse().ok()?, address)));
+    let parts = text
+        .split_once('=')
+        .and_then(|(id, address)| Some((id.trim().parse().ok()?, address)));
     let (id, address) = parts.ok_or("write ID=ADDRESS, such as 1=127.0.0.1:7001")?;
     Ok((id, address::connect(address)?))
 }
 
 /// Runs a host until SIGTERM or Ctrl-C.
 async fn run_host<E: Engine>(options: HostOptions, secret: Secret) -> Result<(), DiskError> {
-    let HostOptions { id, data, listen, client_listen, peers, log_bytes, page_bytes, .. } = options;
+    let HostOptions {
+        id,
+        data,
+        listen,
+        client_listen,
+        peers,
+        log_bytes,
+        page_bytes,
+        ..
+    } = options;
     let mut terminate = signal(SignalKind::terminate())?;
     let host = Host::builder(CLUSTER, id)
         .engine::<E>()
         .storage(SharedFileLog::open(data.join("log"))?)
-        .transport(Tcp::listen(listen).await?.with_peers(id, &peers).with_secret(secret.clone()))
-        .group_config(NodeConfig::default().snapshot_every_bytes(log_bytes).keep_bytes(log_bytes))
+        .transport(
+            Tcp::listen(listen)
+                .await?
+                .with_peers(id, &peers)
+                .with_secret(secret.clone()),
+        )
+        .group_config(
+            NodeConfig::default()
+                .snapshot_every_bytes(log_bytes)
+                .keep_bytes(log_bytes),
+        )
         .start()?;
 
     let config = PartitionsConfig::default().piece_bytes_max(page_bytes.try_into()?);
-    let partitions = Partitions::open_on_disk(&host, data.join("state"), Texts::open)?.config(config);
+    let partitions =
+        Partitions::open_on_disk(&host, data.join("state"), Texts::open)?.config(config);
     let partitions = if options.join {
         partitions.join().start()?
     } else {
-        partitions.hosts(peers.iter().map(|(id, _)| *id)).by_range(options.cuts).start()?
+        partitions
+            .hosts(peers.iter().map(|(id, _)| *id))
+            .by_range(options.cuts)
+            .start()?
     };
     let access = ClientAccess::default().secret(Permission::Administer, secret);
     let _listener = partitions.listen(client_listen, access).await?;
@@ -120,9 +148,17 @@ async fn run_host<E: Engine>(options: HostOptions, secret: Secret) -> Result<(),
     Ok(host.run_until(stop).await?)
 }
 
-async fn run(Options { secret_file, endpoints, action, .. }: Options) -> Result<(), DiskError> {
+async fn run(
+    Options {
+        secret_file,
+        endpoints,
+        action,
+        ..
+    }: Options,
+) -> Result<(), DiskError> {
     let secret = Secret::from_file(secret_file)?;
-    let client = RemotePartitions::<OnDisk<Texts>>::builder(CLUSTER, endpoints).credentials(secret.clone());
+    let client =
+        RemotePartitions::<OnDisk<Texts>>::builder(CLUSTER, endpoints).credentials(secret.clone());
     let (key, operation) = match action {
         Action::Host(options) => {
             return match options.engine {
@@ -137,7 +173,11 @@ async fn run(Options { secret_file, endpoints, action, .. }: Options) -> Result<
         Action::Put { key, text } => (key, Operation::Put(text)),
         Action::Append { key, text } => (key, Operation::Append(text)),
     };
-    client.connect().await?.propose(Command::Transaction(vec![(key.into(), operation)])).await?;
+    client
+        .connect()
+        .await?
+        .propose(Command::Transaction(vec![(key.into(), operation)]))
+        .await?;
     Ok(())
 }
 

@@ -28,7 +28,9 @@ use std::time::Duration;
 use program::{LogFormat, Logging, address, print_error};
 use quorate::client::{ClientAccess, InProcess, Permission, Secret};
 use quorate::config::{ClientConfig, ClientListenerConfig};
-use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
+use quorate::disk::{
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
+};
 use quorate::{Client, ClientListener, FileLog, Node, NodeConfig, Raft, Tcp};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::Deserialize;
@@ -54,7 +56,12 @@ impl Texts {
     }
 
     fn get(&self, name: &str) -> Result<Option<String>, DiskError> {
-        Ok(self.0.begin_read()?.open_table(TEXTS)?.get(name)?.map(|text| text.value().to_owned()))
+        Ok(self
+            .0
+            .begin_read()?
+            .open_table(TEXTS)?
+            .get(name)?
+            .map(|text| text.value().to_owned()))
     }
 
     /// Fills a new database with names and their texts.
@@ -81,8 +88,13 @@ impl DiskStateMachine for Texts {
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         let mut transaction = self.0.begin_write()?;
         transaction.set_durability(Durability::None)?;
-        let (mut texts, mut records) = (transaction.open_table(TEXTS)?, transaction.open_table(RECORDS)?);
-        for (key, value) in batch.apply(|_, (name, text)| Ok(texts.insert(&*name, &*text).map(drop)?))? {
+        let (mut texts, mut records) = (
+            transaction.open_table(TEXTS)?,
+            transaction.open_table(RECORDS)?,
+        );
+        for (key, value) in
+            batch.apply(|_, (name, text)| Ok(texts.insert(&*name, &*text).map(drop)?))?
+        {
             records.insert(key, &*value)?;
         }
         drop((texts, records));
@@ -90,7 +102,12 @@ impl DiskStateMachine for Texts {
     }
 
     fn record(&self, key: u32) -> Result<Option<Vec<u8>>, DiskError> {
-        Ok(self.0.begin_read()?.open_table(RECORDS)?.get(key)?.map(|value| value.value().to_vec()))
+        Ok(self
+            .0
+            .begin_read()?
+            .open_table(RECORDS)?
+            .get(key)?
+            .map(|value| value.value().to_vec()))
     }
 
     /// Commits an empty transaction with a sync, which makes all earlier commits durable.
@@ -143,7 +160,10 @@ impl DiskQueryable for Texts {
 /// Executes a line of the console, and returns the line to print.
 async fn execute(client: &Client<OnDisk<Texts>>, line: String) -> Result<String, DiskError> {
     let Some((name, text)) = line.split_once(' ') else {
-        return Ok(client.query(&line).await??.unwrap_or_else(|| "(none)".into()));
+        return Ok(client
+            .query(&line)
+            .await??
+            .unwrap_or_else(|| "(none)".into()));
     };
     // The client retries across a leader change, and its session keeps a late retry from overwriting a newer text.
     client.execute(&(name.into(), text.into())).await?;
@@ -151,11 +171,18 @@ async fn execute(client: &Client<OnDisk<Texts>>, line: String) -> Result<String,
 }
 
 /// Opens the client port for the program `quorate`, if the environment names an address.
-async fn listen_for_operators(node: &Node<OnDisk<Texts>>) -> Result<Option<ClientListener>, DiskError> {
-    let Ok(address) = std::env::var("ADMIN") else { return Ok(None) };
-    let path = std::env::var_os("QUORATE_SECRET_FILE").ok_or("ADMIN also needs QUORATE_SECRET_FILE")?;
+async fn listen_for_operators(
+    node: &Node<OnDisk<Texts>>,
+) -> Result<Option<ClientListener>, DiskError> {
+    let Ok(address) = std::env::var("ADMIN") else {
+        return Ok(None);
+    };
+    let path =
+        std::env::var_os("QUORATE_SECRET_FILE").ok_or("ADMIN also needs QUORATE_SECRET_FILE")?;
     let access = ClientAccess::default().secret(Permission::Administer, Secret::from_file(path)?);
-    let listener = ClientListenerConfig::default().open_with_access(address, node.clone(), access).await?;
+    let listener = ClientListenerConfig::default()
+        .open_with_access(address, node.clone(), access)
+        .await?;
     Ok(Some(listener))
 }
 
@@ -175,28 +202,53 @@ async fn run() -> Result<(), DiskError> {
     }
     Logging::new(LogFormat::from_environment()?).init();
     let mut arguments = std::env::args().skip(1);
-    let id: u64 = arguments.next().ok_or("the first argument is the member's id")?.parse()?;
-    let directory =
-        PathBuf::from(arguments.next().ok_or("the second argument is the member's data directory")?);
-    let peers: Vec<(u64, String)> =
-        (1..).zip(arguments.map(|text| address::connect_or_verbatim(&text))).collect();
+    let id: u64 = arguments
+        .next()
+        .ok_or("the first argument is the member's id")?
+        .parse()?;
+    let directory = PathBuf::from(
+        arguments
+            .next()
+            .ok_or("the second argument is the member's data directory")?,
+    );
+    let peers: Vec<(u64, String)> = (1..)
+        .zip(arguments.map(|text| address::connect_or_verbatim(&text)))
+        .collect();
     let log = FileLog::open(directory.join("log"))?;
     let texts = OnDisk::open(directory.join("state"), Texts::open)?;
-    let cluster = std::env::var("CLUSTER").ok().filter(|name| !name.is_empty());
-    let node =
-        Node::builder(cluster.as_deref().unwrap_or("texts"), id, peers.iter().map(|peer| peer.0), texts)
-            .engine::<Raft>()
-            .config(NodeConfig::default().snapshot_every_bytes(LOG_BYTES).keep_bytes(LOG_BYTES))
-            .storage(log)
-            .transport(Tcp::bind(id, &peers).await?)
-            .start_async()
-            .await?;
+    let cluster = std::env::var("CLUSTER")
+        .ok()
+        .filter(|name| !name.is_empty());
+    let node = Node::builder(
+        cluster.as_deref().unwrap_or("texts"),
+        id,
+        peers.iter().map(|peer| peer.0),
+        texts,
+    )
+    .engine::<Raft>()
+    .config(
+        NodeConfig::default()
+            .snapshot_every_bytes(LOG_BYTES)
+            .keep_bytes(LOG_BYTES),
+    )
+    .storage(log)
+    .transport(Tcp::bind(id, &peers).await?)
+    .start_async()
+    .await?;
     let _listener = listen_for_operators(&node).await?;
-    println!("the store holds everything up to entry {}", node.status().applied);
+    println!(
+        "the store holds everything up to entry {}",
+        node.status().applied
+    );
     let client = Client::with_config(InProcess::members([node.clone()]), ClientConfig::default());
     let mut lines = tokio::io::BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await? {
-        println!("{}", execute(&client, line).await.unwrap_or_else(|error| error.to_string()));
+        println!(
+            "{}",
+            execute(&client, line)
+                .await
+                .unwrap_or_else(|error| error.to_string())
+        );
     }
     // Without a leader the session stays open, and expires later.
     let _ = timeout(Duration::from_secs(1), client.close()).await;
@@ -209,6 +261,9 @@ fn import_of_released_snapshot_loads_all_texts() -> Result<(), DiskError> {
     let directory = tempfile::tempdir()?;
     let texts = Texts::open(directory.path())?;
     texts.import(0, &mut &br#"17["a","first"]["b","second text"]"#[..])?;
-    assert_eq!([texts.get("a")?, texts.get("b")?], [Some("first".into()), Some("second text".into())]);
+    assert_eq!(
+        [texts.get("a")?, texts.get("b")?],
+        [Some("first".into()), Some("second text".into())]
+    );
     Ok(())
 }

@@ -18,21 +18,38 @@ struct Member {
 impl Member {
     fn start(cluster: &str, id: usize, directory: &Path, peers: &[String]) -> Self {
         let mut program = Command::new(env!("CARGO_BIN_EXE_disk-state"));
-        program.arg(id.to_string()).arg(directory.join(id.to_string())).args(peers).env("CLUSTER", cluster);
+        program
+            .arg(id.to_string())
+            .arg(directory.join(id.to_string()))
+            .args(peers)
+            .env("CLUSTER", cluster);
         let mut dialog = Dialog::start(&mut program).unwrap();
         let first = dialog.receive().expect("the start succeeds");
-        let applied_at_start =
-            first.strip_prefix("the store holds everything up to entry ").unwrap().parse().unwrap();
-        Self { dialog, applied_at_start }
+        let applied_at_start = first
+            .strip_prefix("the store holds everything up to entry ")
+            .unwrap()
+            .parse()
+            .unwrap();
+        Self {
+            dialog,
+            applied_at_start,
+        }
     }
 
     /// Sends `line` until the response is `expected`. Retries, because an election may be in progress.
     fn send_until(&mut self, line: &str, expected: &str) {
-        eventually_blocking(&format!("the response {expected:.80} to {line:.80}"), || {
-            self.dialog.send(line).unwrap();
-            let response = self.dialog.receive().expect("the process runs");
-            if response == expected { Ok(()) } else { Err(format!("{response:.200}")) }
-        });
+        eventually_blocking(
+            &format!("the response {expected:.80} to {line:.80}"),
+            || {
+                self.dialog.send(line).unwrap();
+                let response = self.dialog.receive().expect("the process runs");
+                if response == expected {
+                    Ok(())
+                } else {
+                    Err(format!("{response:.200}"))
+                }
+            },
+        );
     }
 }
 
@@ -70,33 +87,56 @@ fn members_after_kill_recover_from_database_log_and_snapshot() {
     assert!(!has_installed_copy(directory.path(), 3));
     for _ in 0..2 {
         let mut members = [1, 2, 3].map(start);
-        assert!(members[1].applied_at_start > MISSED as u64 / 2, "member 2 restarts from its database");
+        assert!(
+            members[1].applied_at_start > MISSED as u64 / 2,
+            "member 2 restarts from its database"
+        );
         for member in &mut members {
             member.send_until("greeting", "hello again");
-            (0..MISSED).for_each(|number| member.send_until(&number.to_string(), &large_text(number)));
+            (0..MISSED)
+                .for_each(|number| member.send_until(&number.to_string(), &large_text(number)));
         }
         members[2].send_until("farewell bye", "set");
     }
-    assert!(has_installed_copy(directory.path(), 3), "member 3 must have needed a snapshot");
+    assert!(
+        has_installed_copy(directory.path(), 3),
+        "member 3 must have needed a snapshot"
+    );
 }
 
 /// The kill reverts the database to its last flush, so the recovery needs both the database and the log.
 #[test]
 fn survivor_after_kill_is_recovered_by_quorate() {
     let directory = tempfile::tempdir().unwrap();
-    let (new, peers) =
-        (directory.path().join("new"), free_ports::<1>().map(|port| format!("127.0.0.1:{port}")));
+    let (new, peers) = (
+        directory.path().join("new"),
+        free_ports::<1>().map(|port| format!("127.0.0.1:{port}")),
+    );
     let mut member = Member::start("texts", 1, directory.path(), &peers);
-    (0..MISSED).for_each(|number| member.send_until(&format!("{number} {}", large_text(number)), "set"));
+    (0..MISSED)
+        .for_each(|number| member.send_until(&format!("{number} {}", large_text(number)), "set"));
     member.send_until("greeting hello", "set");
     drop(member);
     let recover = |words: &[&str]| {
         let mut quorate = Command::new(tests::programs::operator_tool());
-        output_of(quorate.current_dir(&directory).args(["recover", "1"]).args(words)).unwrap()
+        output_of(
+            quorate
+                .current_dir(&directory)
+                .args(["recover", "1"])
+                .args(words),
+        )
+        .unwrap()
     };
     let shown = recover(&[]);
     let store = shown.split_whitespace().next_back().unwrap();
-    recover(&["--new-cluster", "texts-2", "--into", "new/1", "--accept-loss-of", store]);
+    recover(&[
+        "--new-cluster",
+        "texts-2",
+        "--into",
+        "new/1",
+        "--accept-loss-of",
+        store,
+    ]);
     for _ in 0..2 {
         let mut member = Member::start("texts-2", 1, &new, &peers);
         member.send_until("greeting", "hello");
@@ -106,7 +146,10 @@ fn survivor_after_kill_is_recovered_by_quorate() {
 
 #[test]
 fn version_flag_alone_prints_name_and_version() {
-    let printed = Command::new(env!("CARGO_BIN_EXE_disk-state")).arg("--version").output().unwrap();
+    let printed = Command::new(env!("CARGO_BIN_EXE_disk-state"))
+        .arg("--version")
+        .output()
+        .unwrap();
     assert!(printed.status.success());
     assert_eq!(
         String::from_utf8_lossy(&printed.stdout),

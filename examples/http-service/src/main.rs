@@ -56,14 +56,24 @@ impl StateMachine for Settings {
 type HttpResult = Result<(StatusCode, Json<Setting>), HttpError>;
 
 async fn read(State(node): State<Node<Settings>>, Path(name): Path<String>) -> HttpResult {
-    let setting = node.read(move |settings| settings.0.get(&name).cloned()).await?;
-    let status = if setting.is_some() { StatusCode::OK } else { StatusCode::NOT_FOUND };
+    let setting = node
+        .read(move |settings| settings.0.get(&name).cloned())
+        .await?;
+    let status = if setting.is_some() {
+        StatusCode::OK
+    } else {
+        StatusCode::NOT_FOUND
+    };
     Ok((status, Json(setting.unwrap_or_default())))
 }
 
 type Body = Result<Json<Setting>, JsonRejection>;
 
-async fn write(State(node): State<Node<Settings>>, Path(name): Path<String>, body: Body) -> HttpResult {
+async fn write(
+    State(node): State<Node<Settings>>,
+    Path(name): Path<String>,
+    body: Body,
+) -> HttpResult {
     let Json(setting) = body?;
     Ok(match node.propose((name, setting)).await? {
         Ok(written) => (StatusCode::OK, Json(written)),
@@ -74,8 +84,14 @@ async fn write(State(node): State<Node<Settings>>, Path(name): Path<String>, bod
 /// Reports to load balancers whether this member can serve requests.
 async fn health(State(node): State<Node<Settings>>) -> (StatusCode, Json<Value>) {
     match node.status().why_no_leader() {
-        None => (StatusCode::OK, Json(json!({ "leader": node.known_leader() }))),
-        Some(why) => (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "error": why }))),
+        None => (
+            StatusCode::OK,
+            Json(json!({ "leader": node.known_leader() })),
+        ),
+        Some(why) => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            Json(json!({ "error": why })),
+        ),
     }
 }
 
@@ -96,13 +112,19 @@ impl From<Error> for HttpError {
             // Not applied. The client may retry on any member.
             _ => StatusCode::SERVICE_UNAVAILABLE,
         };
-        Self { status, message: error.to_string() }
+        Self {
+            status,
+            message: error.to_string(),
+        }
     }
 }
 
 impl From<JsonRejection> for HttpError {
     fn from(rejection: JsonRejection) -> Self {
-        Self { status: rejection.status(), message: rejection.body_text() }
+        Self {
+            status: rejection.status(),
+            message: rejection.body_text(),
+        }
     }
 }
 
@@ -141,15 +163,28 @@ async fn main() -> ExitCode {
 }
 
 async fn run() -> Result<(), Box<dyn std::error::Error>> {
-    let Options { id, http, data, peers, log } = command_line::parse();
+    let Options {
+        id,
+        http,
+        data,
+        peers,
+        log,
+    } = command_line::parse();
     log.init();
     let peers: Vec<(u64, String)> = (1..).zip(peers).collect();
-    let node = Node::builder("settings", id, peers.iter().map(|peer| peer.0), Settings::default())
-        .engine::<Raft>()
-        .storage(FileLog::open(data)?)
-        .transport(Tcp::bind(id, &peers).await?)
-        .start()?;
-    let routes = Router::new().route("/settings/{name}", get(read).put(write)).route("/health", get(health));
+    let node = Node::builder(
+        "settings",
+        id,
+        peers.iter().map(|peer| peer.0),
+        Settings::default(),
+    )
+    .engine::<Raft>()
+    .storage(FileLog::open(data)?)
+    .transport(Tcp::bind(id, &peers).await?)
+    .start()?;
+    let routes = Router::new()
+        .route("/settings/{name}", get(read).put(write))
+        .route("/health", get(health));
     let listener = tokio::net::TcpListener::bind(http).await?;
     let (mut status, mut terminate) = (node.watch(), signal(SignalKind::terminate())?);
     let stop = async move {
@@ -159,7 +194,9 @@ async fn run() -> Result<(), Box<dyn std::error::Error>> {
             _ = status.wait_for(|status| status.stopped.is_some()) => {}
         }
     };
-    axum::serve(listener, routes.with_state(node.clone())).with_graceful_shutdown(stop).await?;
+    axum::serve(listener, routes.with_state(node.clone()))
+        .with_graceful_shutdown(stop)
+        .await?;
     let failed = node.status().stopped;
     node.shutdown().await;
     failed.map_or(Ok(()), |cause| Err(cause.as_ref().into()))

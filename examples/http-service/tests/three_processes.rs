@@ -28,15 +28,29 @@ impl Client {
         eventually_blocking("the member to listen", || TcpStream::connect(&self.0));
         let request = format!("{method} {path}");
         eventually_blocking(&request, || {
-            let response = http::send(&self.0, &request, "Content-Type: application/json\r\n", body).unwrap();
+            let response = http::send(
+                &self.0,
+                &request,
+                "Content-Type: application/json\r\n",
+                body,
+            )
+            .unwrap();
             let (status, body) = http::status_and_body(&response);
             let body: Value = serde_json::from_str(body).expect("JSON");
-            if status == 503 { Err(body) } else { Ok((status, body)) }
+            if status == 503 {
+                Err(body)
+            } else {
+                Ok((status, body))
+            }
         })
     }
 
     fn put(&self, value: &str, version: u64) -> (u16, Value) {
-        self.send("PUT", "/settings/theme", &json!({ "value": value, "version": version }).to_string())
+        self.send(
+            "PUT",
+            "/settings/theme",
+            &json!({ "value": value, "version": version }).to_string(),
+        )
     }
 
     fn get(&self, name: &str) -> (u16, Value) {
@@ -55,10 +69,17 @@ fn settings_survive_kill_and_full_restart() {
     let [one, two, three] = [1, 2, 3].map(|id| Client(cluster.address(id, "http")));
     assert_eq!(one.put("dark", 0), (200, setting("dark", 1)));
     assert_eq!(two.get("theme"), (200, setting("dark", 1)));
-    assert_eq!(two.put("light", 0), (409, setting("dark", 1)), "a write with a stale version is rejected");
+    assert_eq!(
+        two.put("light", 0),
+        (409, setting("dark", 1)),
+        "a write with a stale version is rejected"
+    );
     assert_eq!(three.get("font"), (404, setting("", 0)));
     let (status, problem) = three.send("PUT", "/settings/theme", "dark");
-    assert!(status == 400 && problem["error"].is_string(), "{status} {problem}");
+    assert!(
+        status == 400 && problem["error"].is_string(),
+        "{status} {problem}"
+    );
     assert_eq!(three.send("GET", "/health", "").0, 200);
 
     cluster.kill(1);
@@ -80,7 +101,10 @@ fn settings_survive_kill_and_full_restart() {
 
 #[test]
 fn version_flag_alone_prints_name_and_version() {
-    let printed = Command::new(env!("CARGO_BIN_EXE_http-service")).arg("--version").output().unwrap();
+    let printed = Command::new(env!("CARGO_BIN_EXE_http-service"))
+        .arg("--version")
+        .output()
+        .unwrap();
     assert!(printed.status.success());
     assert_eq!(
         String::from_utf8_lossy(&printed.stdout),

@@ -17,7 +17,11 @@ use super::*;
 use crate::{Arguments, draw};
 
 fn parsed(recording: &Recording) -> Vec<Value> {
-    recording.lines().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    recording
+        .lines()
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
 }
 
 const LEADER: &str = r#"{"timestamp":"2026-03-01T12:00:00.250000Z","level":"INFO","fields":{"message":"became leader","node":2,"generation":"4.2","role":"leader","commit":57},"target":"node","span":{"cluster":"kv","id":2,"name":"node"},"spans":[{"cluster":"kv","id":2,"name":"node"}]}"#;
@@ -35,7 +39,10 @@ fn logs_of_several_nodes_merge_into_one_recording() {
         (&json!(1_772_366_400_000_001_u64), &json!([1, 2, 3]))
     );
     let lost = "unreachable, address: b:7000, peer: 2, reason: closed";
-    assert_eq!(lines[1], json!({ "at": 0, "kind": "link", "node": 1, "peer": 2, "text": lost }));
+    assert_eq!(
+        lines[1],
+        json!({ "at": 0, "kind": "link", "node": 1, "peer": 2, "text": lost })
+    );
     let leads = json!({
         "at": 249_999, "kind": "role", "node": 2, "role": "leader", "term": "4.2", "last": 57, "text": "became leader",
     });
@@ -56,11 +63,16 @@ fn killed_node_stops_at_time_of_lost_connection() {
     let stops = |lines: &[String]| {
         let (recording, _) = recording_of([lines.join("\n").as_bytes()]).unwrap();
         let stops = recording.events().filter(|event| event.kind == Kind::Stop);
-        stops.map(|event| (event.at / 1_000_000, event.node)).collect::<Vec<_>>()
+        stops
+            .map(|event| (event.at / 1_000_000, event.node))
+            .collect::<Vec<_>>()
     };
     let begin = [line(0, 1, starts), line(0, 2, starts), line(5, 1, &lost(2))];
     let noted = line(8, 2, r#""message":"the log was not closed""#);
-    assert_eq!(stops(&[&begin[..], &[noted, line(9, 2, starts)]].concat()), [(5, Some(2))]);
+    assert_eq!(
+        stops(&[&begin[..], &[noted, line(9, 2, starts)]].concat()),
+        [(5, Some(2))]
+    );
     let was_there = line(7, 2, r#""message":"follows leader 1","role":"follower""#);
     assert_eq!(stops(&[&begin[..], &[was_there]].concat()), []);
     assert_eq!(stops(&begin), []);
@@ -73,7 +85,8 @@ fn overlong_line_is_skipped() {
     assert_eq!((skipped, recording.events().len()), (1, 1));
 }
 
-const STARTS: &str = r#"{"timestamp":"2026-03-01T12:00:01Z","node":2,"role":"follower","starts":true}"#;
+const STARTS: &str =
+    r#"{"timestamp":"2026-03-01T12:00:01Z","node":2,"role":"follower","starts":true}"#;
 
 /// Unusual JSON values with which [`damaged`] replaces a field.
 const UNUSUAL_VALUES: [&str; 14] = [
@@ -116,7 +129,8 @@ fn damaged(line: &str, random: &mut Random) -> Vec<u8> {
 fn corrupted_logs_every_line_is_drawn_or_skipped() {
     let (mut drawn_though_damaged, mut all_skipped) = (0, 0);
     for seed in 0..500 {
-        let (mut random, mut logs, mut intact) = (Random::new(seed), [Vec::new(), Vec::new()], Vec::new());
+        let (mut random, mut logs, mut intact) =
+            (Random::new(seed), [Vec::new(), Vec::new()], Vec::new());
         let count = random.below(20);
         for _ in 0..count {
             let line = *random.pick(&[LEADER, LOST, FLAT, STARTS]).unwrap();
@@ -138,13 +152,22 @@ fn corrupted_logs_every_line_is_drawn_or_skipped() {
             texts.swap_remove(at.unwrap_or_else(|| panic!("seed {seed}: {text} is missing")));
         }
         let times: Vec<u64> = recording.events().map(|event| event.at).collect();
-        assert!(times.is_sorted() && times.first().is_none_or(|first| *first == 0), "seed {seed}");
+        assert!(
+            times.is_sorted() && times.first().is_none_or(|first| *first == 0),
+            "seed {seed}"
+        );
         assert_eq!(parsed(&recording).len(), 1 + times.len(), "seed {seed}");
-        assert!(!recording.lines().contains('<'), "seed {seed}: a log's text could end the page's script");
+        assert!(
+            !recording.lines().contains('<'),
+            "seed {seed}: a log's text could end the page's script"
+        );
         drawn_though_damaged += texts.len();
         all_skipped += skipped;
     }
-    assert!(drawn_though_damaged > 500 && all_skipped > 500, "{drawn_though_damaged}, {all_skipped}");
+    assert!(
+        drawn_though_damaged > 500 && all_skipped > 500,
+        "{drawn_though_damaged}, {all_skipped}"
+    );
 }
 
 /// An in-memory writer for log lines.
@@ -166,47 +189,72 @@ impl Write for Log {
 async fn real_node_logs_show_leaders_in_order() {
     let log = Log::default();
     let writer = log.clone();
-    let subscriber = tracing_subscriber::fmt().json().with_writer(move || writer.clone()).finish();
+    let subscriber = tracing_subscriber::fmt()
+        .json()
+        .with_writer(move || writer.clone())
+        .finish();
     // With a single subscriber, the thread of another test could disable a callsite for all threads.
     let _second = tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new());
     let _log = tracing::subscriber::set_default(subscriber);
     let network = LocalNetwork::new();
     let nodes: [Node<Sum>; 3] = [1, 2, 3_u64].map(|id| {
         let builder = Node::builder("local", id, 1..=3_u64, Sum::default()).engine::<Raft>();
-        builder.storage(MemoryLog::new()).transport(network.transport(id)).start().unwrap()
+        builder
+            .storage(MemoryLog::new())
+            .transport(network.transport(id))
+            .start()
+            .unwrap()
     });
     nodes[0].propose(1).await.unwrap();
     let first = nodes[0].wait_for_leader().await.unwrap();
     let at = nodes.iter().position(|node| node.id() == first).unwrap();
     nodes[at].shutdown().await;
     let rest = &nodes[(at + 1) % 3];
-    tokio::time::timeout(Duration::from_secs(60), rest.propose(1)).await.unwrap().unwrap();
+    tokio::time::timeout(Duration::from_secs(60), rest.propose(1))
+        .await
+        .unwrap()
+        .unwrap();
     let second = rest.wait_for_leader().await.unwrap();
 
     let log = log.0.lock().unwrap().clone();
     let (recording, skipped) = recording_of([&log[..]]).unwrap();
     assert_eq!((skipped, recording.nodes().len()), (0, 3));
-    let leader_events: Vec<_> = recording.events().filter(|event| event.role == Some("leader")).collect();
-    let leaders: Vec<_> = leader_events.iter().filter_map(|event| event.node).collect();
+    let leader_events: Vec<_> = recording
+        .events()
+        .filter(|event| event.role == Some("leader"))
+        .collect();
+    let leaders: Vec<_> = leader_events
+        .iter()
+        .filter_map(|event| event.node)
+        .collect();
     assert_eq!(leaders, [first.0, second.0], "{leader_events:?}");
-    assert!(leader_events.iter().all(|event| event.term.is_some()), "{leader_events:?}");
+    assert!(
+        leader_events.iter().all(|event| event.term.is_some()),
+        "{leader_events:?}"
+    );
     let starts = recording.events().filter(|event| event.kind == Kind::Start);
     assert_eq!(starts.count(), 3);
 
     let page = page_of(&log);
-    let Some(mut browser) = Browser::start("real_node_logs_show_leaders_in_order") else { return };
+    let Some(mut browser) = Browser::start("real_node_logs_show_leaders_in_order") else {
+        return;
+    };
     let shown = browser.run(&page, LEADERS_SCRIPT);
     assert_eq!(
         shown,
-        json!(["Log lines of 3 nodes", true, [format!("node {first}"), format!("node {second}")]])
+        json!([
+            "Log lines of 3 nodes",
+            true,
+            [format!("node {first}"), format!("node {second}")]
+        ])
     );
 }
 
 /// Runs the program on `log`, and returns the page.
 fn page_of(log: &[u8]) -> String {
     let directory = tempfile::tempdir().unwrap();
-    let [from, to] =
-        ["nodes.log", "incident.html"].map(|name| directory.path().join(name).display().to_string());
+    let [from, to] = ["nodes.log", "incident.html"]
+        .map(|name| directory.path().join(name).display().to_string());
     fs::write(&from, log).unwrap();
     draw(&Arguments::parse_from(["incident", "--html", &to, &from])).unwrap();
     fs::read_to_string(to).unwrap()

@@ -28,7 +28,8 @@ use quorate::client::{ClientAccess, ClientCredentials, Permission, Remote};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::transport::{Incoming, Secret};
 use quorate::{
-    ApplyContext, Client, FileLog, Node, NodeId, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde,
+    ApplyContext, Client, FileLog, Node, NodeId, Queryable, Raft, StateMachine, Tcp,
+    snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, BufReader, stdin};
@@ -65,7 +66,9 @@ impl Queryable for Counter {
 
 async fn count(State(node): State<Node<Counter>>) -> Result<Json<u64>, (StatusCode, String)> {
     let count = node.read(|counter| counter.0).await;
-    count.map(Json).map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
+    count
+        .map(Json)
+        .map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))
 }
 
 async fn leader(State(node): State<Node<Counter>>) -> Json<Option<NodeId>> {
@@ -119,18 +122,27 @@ async fn serve(
     peers: Members,
     secret: Secret,
 ) -> Result<(), Box<dyn Error>> {
-    let listener = TcpListener::bind(listen).await?.tap_io(|stream| drop(stream.set_nodelay(true)));
+    let listener = TcpListener::bind(listen)
+        .await?
+        .tap_io(|stream| drop(stream.set_nodelay(true)));
     let (members, from_members) = Incoming::channel();
     let (clients, from_clients) = Incoming::channel();
-    let transport =
-        Tcp::from_incoming(id, &peers, from_members).with_dialer(upgrade::dial).with_secret(secret.clone());
-    let node = Node::builder(CLUSTER, id, peers.iter().map(|peer| peer.0), Counter::default())
-        .engine::<Raft>()
-        .storage(FileLog::open(data)?)
-        .transport(transport)
-        .start()?;
+    let transport = Tcp::from_incoming(id, &peers, from_members)
+        .with_dialer(upgrade::dial)
+        .with_secret(secret.clone());
+    let node = Node::builder(
+        CLUSTER,
+        id,
+        peers.iter().map(|peer| peer.0),
+        Counter::default(),
+    )
+    .engine::<Raft>()
+    .storage(FileLog::open(data)?)
+    .transport(transport)
+    .start()?;
     let access = ClientAccess::default().secret(Permission::Write, secret);
-    let _client_listener = ClientListenerConfig::default().serve(from_clients, node.clone(), access)?;
+    let _client_listener =
+        ClientListenerConfig::default().serve(from_clients, node.clone(), access)?;
     // The senders are cloned, so that the channels outlive the HTTP server while the node shuts down.
     let routes = Router::new()
         .route("/count", get(count))
@@ -147,14 +159,18 @@ async fn serve(
         }
     };
     let service = routes.into_make_service_with_connect_info::<SocketAddr>();
-    axum::serve(listener, service).with_graceful_shutdown(stop).await?;
+    axum::serve(listener, service)
+        .with_graceful_shutdown(stop)
+        .await?;
     let failed = node.status().stopped;
     node.shutdown().await;
     failed.map_or(Ok(()), |cause| Err(cause.as_ref().into()))
 }
 
 async fn add(members: Members, secret: Secret) -> Result<(), Box<dyn Error>> {
-    let credentials = ClientCredentials::default().secret(secret).dialer(upgrade::dial);
+    let credentials = ClientCredentials::default()
+        .secret(secret)
+        .dialer(upgrade::dial);
     let members = Remote::members_with_credentials(CLUSTER, members, credentials);
     let client = Client::<Counter>::with_config(members, ClientConfig::default());
     let mut lines = BufReader::new(stdin()).lines();
@@ -174,13 +190,27 @@ async fn main() -> ExitCode {
 }
 
 async fn run() -> Result<(), Box<dyn Error>> {
-    let Options { members, secret, log, command } = command_line::parse();
+    let Options {
+        members,
+        secret,
+        log,
+        command,
+    } = command_line::parse();
     log.init();
     let secret = Secret::from_file(secret)?;
-    let urls =
-        |path| (1..).zip(members.iter().map(|url| format!("{}{path}", url.trim_end_matches('/')))).collect();
+    let urls = |path| {
+        (1..)
+            .zip(
+                members
+                    .iter()
+                    .map(|url| format!("{}{path}", url.trim_end_matches('/'))),
+            )
+            .collect()
+    };
     match command {
-        Command::Serve { id, listen, data } => serve(id, &listen, data, urls(MEMBERS_PATH), secret).await,
+        Command::Serve { id, listen, data } => {
+            serve(id, &listen, data, urls(MEMBERS_PATH), secret).await
+        }
         Command::Add => add(urls(CLIENTS_PATH), secret).await,
     }
 }

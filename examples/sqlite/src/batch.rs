@@ -31,7 +31,12 @@ enum Change {
 
 impl<'a> Batch<'a> {
     pub(crate) fn begin(writer: MutexGuard<'a, Guarded>) -> Result<Self, DiskError> {
-        let batch = Self { writer, redo: Vec::new(), may_spill: true, last_position: None };
+        let batch = Self {
+            writer,
+            redo: Vec::new(),
+            may_spill: true,
+            last_position: None,
+        };
         batch.run("BEGIN IMMEDIATE", &[])?;
         Ok(batch)
     }
@@ -87,7 +92,10 @@ impl<'a> Batch<'a> {
 
     pub(crate) fn commit(self) -> Result<(), DiskError> {
         if let Some(position) = self.last_position {
-            self.run("REPLACE INTO quorate_feed VALUES (0, ?)", &[Value::Text(position.next().to_string())])?;
+            self.run(
+                "REPLACE INTO quorate_feed VALUES (0, ?)",
+                &[Value::Text(position.next().to_string())],
+            )?;
         }
         self.run("COMMIT", &[])?;
         if !self.may_spill {
@@ -97,10 +105,16 @@ impl<'a> Batch<'a> {
     }
 
     fn run(&self, sql: &str, parameters: &[Value]) -> rusqlite::Result<()> {
-        self.prepare_cached(sql)?.execute(params_from_iter(parameters)).map(drop)
+        self.prepare_cached(sql)?
+            .execute(params_from_iter(parameters))
+            .map(drop)
     }
 
-    fn in_savepoint(&self, now: LogTime, statements: &[Statement]) -> Result<Vec<Rows>, StatementError> {
+    fn in_savepoint(
+        &self,
+        now: LogTime,
+        statements: &[Statement],
+    ) -> Result<Vec<Rows>, StatementError> {
         let run = |sql| self.run(sql, &[]).map_err(StatementError::Local);
         run("SAVEPOINT client")?;
         self.writer.set_time(now);
@@ -110,7 +124,9 @@ impl<'a> Batch<'a> {
             Err(StatementError::Rejected(_)) if !self.writer.is_autocommit() => {
                 run("ROLLBACK TO client")?;
                 run("RELEASE client")?;
-                self.writer.reload_schema_if_changed().map_err(StatementError::Local)?;
+                self.writer
+                    .reload_schema_if_changed()
+                    .map_err(StatementError::Local)?;
             }
             Err(_) => {}
         }
@@ -121,7 +137,8 @@ impl<'a> Batch<'a> {
     fn restart(&self) -> Result<(), DiskError> {
         self.writer.rollback_if_open()?;
         self.writer.reload_schema()?;
-        self.writer.pragma_update(None, "cache_spill", self.may_spill)?;
+        self.writer
+            .pragma_update(None, "cache_spill", self.may_spill)?;
         self.run("BEGIN IMMEDIATE", &[])?;
         for change in &self.redo {
             match change {

@@ -58,24 +58,40 @@ pub struct MemberRow {
 impl From<&Member> for MemberRow {
     fn from(member: &Member) -> Self {
         let client_address = member.labels.get(Sqlite::CLIENT_ADDRESS_LABEL).cloned();
-        Self { id: member.id.0, is_voter: member.is_voter, client_address }
+        Self {
+            id: member.id.0,
+            is_voter: member.is_voter,
+            client_address,
+        }
     }
 }
 
 impl Command {
     /// Runs the command. The outer error is local to this member, and stops it.
-    pub(crate) fn apply(self, batch: &mut Batch<'_>, at: ApplyContext) -> Result<Outcome, DiskError> {
+    pub(crate) fn apply(
+        self,
+        batch: &mut Batch<'_>,
+        at: ApplyContext,
+    ) -> Result<Outcome, DiskError> {
         let outcome = match self {
             Self::Transaction(statements) => batch.transact(at.time, statements)?,
             Self::Timer(id, sql) => fire_timer(batch, at.time, id, sql)?,
             Self::Delivered(sequence) => {
                 let sequence = i64::try_from(sequence).unwrap_or(i64::MAX);
-                batch.execute("DELETE FROM quorate_outbox WHERE sequence <= ?", [sequence.into()])?;
+                batch.execute(
+                    "DELETE FROM quorate_outbox WHERE sequence <= ?",
+                    [sequence.into()],
+                )?;
                 Ok(Vec::new())
             }
             Self::Members(members) => {
                 batch.execute("DELETE FROM quorate_members", [])?;
-                for MemberRow { id, is_voter, client_address } in members {
+                for MemberRow {
+                    id,
+                    is_voter,
+                    client_address,
+                } in members
+                {
                     let address = client_address.map_or(Value::Null, Value::Text);
                     let row = [id.cast_signed().into(), i64::from(is_voter).into(), address];
                     batch.execute("REPLACE INTO quorate_members VALUES (?, ?, ?)", row)?;
@@ -85,9 +101,11 @@ impl Command {
         };
         if outcome.is_err() {
             let position = [at.index.0.cast_signed().into(), i64::from(at.offset).into()];
-            batch.execute("REPLACE INTO quorate_rejected (log_index, log_offset) VALUES (?, ?)", position)?;
-            let trim =
-                "DELETE FROM quorate_rejected WHERE number <= (SELECT max(number) FROM quorate_rejected) - ?";
+            batch.execute(
+                "REPLACE INTO quorate_rejected (log_index, log_offset) VALUES (?, ?)",
+                position,
+            )?;
+            let trim = "DELETE FROM quorate_rejected WHERE number <= (SELECT max(number) FROM quorate_rejected) - ?";
             batch.execute(trim, [REJECTED_MAX.into()])?;
         }
         batch.last_position = Some(at.into());
@@ -96,19 +114,30 @@ impl Command {
 }
 
 /// Runs a timer. A timer whose SQL is rejected is deleted too, and its error becomes an event.
-fn fire_timer(batch: &mut Batch<'_>, now: LogTime, id: i64, sql: String) -> Result<Outcome, DiskError> {
+fn fire_timer(
+    batch: &mut Batch<'_>,
+    now: LogTime,
+    id: i64,
+    sql: String,
+) -> Result<Outcome, DiskError> {
     let select = "SELECT sql FROM quorate_timers WHERE id = ? AND due_ms <= ?";
-    let due =
-        batch.prepare_cached(select)?.query_row([id, now.0.cast_signed()], |row| text(row, 0)).optional()?;
+    let due = batch
+        .prepare_cached(select)?
+        .query_row([id, now.0.cast_signed()], |row| text(row, 0))
+        .optional()?;
     if due.as_ref() != Some(&sql) {
         return Ok(Err(SqlError::new("the timer was changed or deleted")));
     }
     batch.execute("DELETE FROM quorate_timers WHERE id = ?", [id.into()])?;
     let outcome = batch.transact(now, vec![Statement::new(sql)])?;
     if let Err(error) = &outcome {
-        let report = "INSERT INTO quorate_outbox (body) VALUES (json_object('timer', ?, 'error', ?))";
+        let report =
+            "INSERT INTO quorate_outbox (body) VALUES (json_object('timer', ?, 'error', ?))";
         // A full outbox rejects the report.
-        let _ = batch.transact(now, vec![Statement::new(report).bind(id).bind(&*error.message)])?;
+        let _ = batch.transact(
+            now,
+            vec![Statement::new(report).bind(id).bind(&*error.message)],
+        )?;
     }
     Ok(outcome)
 }
@@ -129,15 +158,26 @@ impl Sqlite {
             WHEN (SELECT number > 1 AND (log_index, log_offset) > (?1, ?2) FROM quorate_rejected ORDER BY number LIMIT 1) THEN NULL
             ELSE FALSE END";
         let position = (position.index.0.cast_signed(), position.offset);
-        self.read(|reader| reader.prepare_cached(sql)?.query_row(position, |row| row.get(0)))
+        self.read(|reader| {
+            reader
+                .prepare_cached(sql)?
+                .query_row(position, |row| row.get(0))
+        })
     }
 
     pub(crate) fn earliest_timer(&self) -> Result<Option<(LogTime, Command)>, DiskError> {
         let sql = "SELECT max(due_ms, 0), id, sql FROM quorate_timers ORDER BY due_ms, id LIMIT 1";
         let timer = |row: &Row<'_>| {
-            Ok((LogTime(row.get::<_, i64>(0)?.cast_unsigned()), Command::Timer(row.get(1)?, text(row, 2)?)))
+            Ok((
+                LogTime(row.get::<_, i64>(0)?.cast_unsigned()),
+                Command::Timer(row.get(1)?, text(row, 2)?),
+            ))
         };
-        Ok(self.writer()?.prepare_cached(sql)?.query_row([], timer).optional()?)
+        Ok(self
+            .writer()?
+            .prepare_cached(sql)?
+            .query_row([], timer)
+            .optional()?)
     }
 
     pub(crate) fn oldest_events(&self, count_max: usize) -> Result<Vec<(u64, String)>, DiskError> {
@@ -146,6 +186,11 @@ impl Sqlite {
             i64::try_from(count_max)?,
         );
         let event = |row: &Row<'_>| Ok((row.get::<_, i64>(0)?.cast_unsigned(), text(row, 1)?));
-        self.read(|reader| reader.prepare_cached(sql)?.query_map([limit], event)?.collect())
+        self.read(|reader| {
+            reader
+                .prepare_cached(sql)?
+                .query_map([limit], event)?
+                .collect()
+        })
     }
 }

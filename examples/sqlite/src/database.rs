@@ -70,17 +70,25 @@ impl Sqlite {
             .into());
         }
         let mut connection = Connection::open(&path)?;
-        let mode: String = connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0))?;
+        let mode: String =
+            connection.query_row("PRAGMA journal_mode = WAL", [], |row| row.get(0))?;
         if mode != "wal" {
-            return Err(
-                format!("{} cannot use a write-ahead log; choose a local disk", path.display()).into()
-            );
+            return Err(format!(
+                "{} cannot use a write-ahead log; choose a local disk",
+                path.display()
+            )
+            .into());
         }
         connection.execute_batch(WRITER_SETTINGS)?;
         connection.execute_batch(commands::TABLES)?;
         connection.wal_hook(Some(checkpoint_if_due))?;
         let writer = Mutex::new(Guarded::writer(connection, steps_max)?);
-        Ok(Self { path, steps_max, readers: Mutex::default(), writer })
+        Ok(Self {
+            path,
+            steps_max,
+            readers: Mutex::default(),
+            writer,
+        })
     }
 
     /// Runs `statements` on 1 consistent view, beside the writer and other readers. They cannot write.
@@ -94,12 +102,18 @@ impl Sqlite {
             };
             reader.rollback_if_open().map(|()| outcome)
         });
-        outcome
-            .unwrap_or_else(|error| Err(SqlError::new(format!("the query failed on this member: {error}"))))
+        outcome.unwrap_or_else(|error| {
+            Err(SqlError::new(format!(
+                "the query failed on this member: {error}"
+            )))
+        })
     }
 
     /// Calls `read` with a connection of the pool. The connection is closed after an error.
-    pub(crate) fn read<T>(&self, read: impl FnOnce(&Guarded) -> rusqlite::Result<T>) -> Result<T, DiskError> {
+    pub(crate) fn read<T>(
+        &self,
+        read: impl FnOnce(&Guarded) -> rusqlite::Result<T>,
+    ) -> Result<T, DiskError> {
         let idle = self.readers.lock().map_err(|_| POISONED)?.pop();
         let reader = idle.map_or_else(|| self.open_reader(), Ok)?;
         let result = read(&reader)?;
@@ -119,7 +133,10 @@ impl Sqlite {
 
     fn open_reader(&self) -> rusqlite::Result<Guarded> {
         let flags = OpenFlags::SQLITE_OPEN_READ_ONLY | OpenFlags::SQLITE_OPEN_NO_MUTEX;
-        Guarded::reader(Connection::open_with_flags(&self.path, flags)?, self.steps_max)
+        Guarded::reader(
+            Connection::open_with_flags(&self.path, flags)?,
+            self.steps_max,
+        )
     }
 
     pub(crate) fn writer(&self) -> Result<MutexGuard<'_, Guarded>, DiskError> {
@@ -155,7 +172,10 @@ pub(crate) fn copy(view: &Connection, directory: &Path) -> Result<(), DiskError>
 
 /// Adds the schema and all rows, as the open transaction of `view` sees them, to `digest`.
 pub(crate) fn add_rows(view: &Connection, digest: &mut RowDigest) -> rusqlite::Result<()> {
-    for table in view.prepare(REPLICATED_TABLES)?.query_map([], |row| <(String, String)>::try_from(row))? {
+    for table in view
+        .prepare(REPLICATED_TABLES)?
+        .query_map([], |row| <(String, String)>::try_from(row))?
+    {
         let (name, sql) = table?;
         let mut statement = view.prepare(&sql)?;
         let (columns, mut rows) = (statement.column_count(), statement.query([])?);

@@ -34,30 +34,46 @@ const DATE_FUNCTIONS: [(&str, i32, &str, Range<usize>); 10] = [
 /// The replacements lack the flag `SQLITE_DETERMINISTIC`. So SQLite refuses them in indexes, where `now` would corrupt the index.
 pub(crate) fn replace(connection: &Connection, now: &Arc<AtomicU64>) -> Result<Vec<String>> {
     let flags = FunctionFlags::SQLITE_UTF8;
-    let refused: Vec<(String, i32)> =
-        connection.prepare(NOT_DETERMINISTIC)?.query_map([], |row| row.try_into())?.collect::<Result<_>>()?;
-    let names = refused.iter().map(|(name, _)| &**name).chain(DATE_FUNCTIONS.map(|(name, ..)| name));
+    let refused: Vec<(String, i32)> = connection
+        .prepare(NOT_DETERMINISTIC)?
+        .query_map([], |row| row.try_into())?
+        .collect::<Result<_>>()?;
+    let names = refused
+        .iter()
+        .map(|(name, _)| &**name)
+        .chain(DATE_FUNCTIONS.map(|(name, ..)| name));
     let names = names.map(str::to_owned).collect();
     for (name, arguments) in refused {
-        let message = format!("{name}() may differ between replicas; pass a parameter, or use RETURNING");
-        let refuse =
-            move |_: &mut Context<'_>| Err::<i64, _>(Error::UserFunctionError(message.clone().into()));
+        let message =
+            format!("{name}() may differ between replicas; pass a parameter, or use RETURNING");
+        let refuse = move |_: &mut Context<'_>| {
+            Err::<i64, _>(Error::UserFunctionError(message.clone().into()))
+        };
         connection.create_scalar_function(&*name, arguments, flags, refuse)?;
     }
     // This connection keeps the built-in functions.
     let original = Arc::new(Mutex::new(Connection::open_in_memory()?));
     for (name, arguments, function, times) in DATE_FUNCTIONS {
         let (original, now) = (original.clone(), now.clone());
-        connection.create_scalar_function(name, arguments, flags, move |call: &mut Context<'_>| {
-            let original = original.lock().unwrap_or_else(PoisonError::into_inner);
-            call_at(&original, function, &times, call, now.load(Relaxed)).map_err(|error| match error {
-                // With a message, rusqlite would report this local error as `SQLITE_ERROR`.
-                Error::SqliteFailure(failure, _) if failure.code == ErrorCode::OutOfMemory => {
-                    Error::SqliteFailure(failure, None)
-                }
-                error => error,
-            })
-        })?;
+        connection.create_scalar_function(
+            name,
+            arguments,
+            flags,
+            move |call: &mut Context<'_>| {
+                let original = original.lock().unwrap_or_else(PoisonError::into_inner);
+                call_at(&original, function, &times, call, now.load(Relaxed)).map_err(|error| {
+                    match error {
+                        // With a message, rusqlite would report this local error as `SQLITE_ERROR`.
+                        Error::SqliteFailure(failure, _)
+                            if failure.code == ErrorCode::OutOfMemory =>
+                        {
+                            Error::SqliteFailure(failure, None)
+                        }
+                        error => error,
+                    }
+                })
+            },
+        )?;
     }
     Ok(names)
 }
@@ -74,14 +90,23 @@ fn call_at(
         .prepare_cached("SELECT datetime(? / 1000.0, 'unixepoch', 'subsec')")?
         .query_row([now_ms.cast_signed()], |row| row.get(0))?;
     let now = ValueRef::Text(now.as_bytes());
-    let mut arguments: Vec<_> = (0..call.len()).map(|position| call.get_raw(position)).collect();
+    let mut arguments: Vec<_> = (0..call.len())
+        .map(|position| call.get_raw(position))
+        .collect();
     if arguments.len() == times.start {
         arguments.push(now);
     }
     for position in times.start..arguments.len() {
         // SQLite reads a blob as text, and only up to the first NUL.
-        let text = arguments[position].as_bytes().unwrap_or_default().split(|byte| *byte == 0).next();
-        match (times.contains(&position), &*text.unwrap_or_default().to_ascii_lowercase()) {
+        let text = arguments[position]
+            .as_bytes()
+            .unwrap_or_default()
+            .split(|byte| *byte == 0)
+            .next();
+        match (
+            times.contains(&position),
+            &*text.unwrap_or_default().to_ascii_lowercase(),
+        ) {
             (true, b"now") => arguments[position] = now,
             (true, b"subsec" | b"subsecond") => {
                 arguments[position] = now;
@@ -94,6 +119,13 @@ fn call_at(
             _ => {}
         }
     }
-    let sql = format!("SELECT {function}({})", vec!["?"; arguments.len()].join(", "));
-    original.prepare_cached(&sql)?.query_row(params_from_iter(arguments), |row| Ok(row.get_ref(0)?.into()))
+    let sql = format!(
+        "SELECT {function}({})",
+        vec!["?"; arguments.len()].join(", ")
+    );
+    original
+        .prepare_cached(&sql)?
+        .query_row(params_from_iter(arguments), |row| {
+            Ok(row.get_ref(0)?.into())
+        })
 }

@@ -11,7 +11,9 @@ use quorate::machine::LogTime;
 use rusqlite::config::DbConfig;
 use rusqlite::hooks::{Action, AuthAction, AuthContext, Authorization};
 use rusqlite::limits::Limit;
-use rusqlite::{Connection, Error, ErrorCode, OptionalExtension, StatementStatus, params_from_iter};
+use rusqlite::{
+    Connection, Error, ErrorCode, OptionalExtension, StatementStatus, params_from_iter,
+};
 
 use crate::{Rows, SqlError, Statement, functions};
 
@@ -101,11 +103,13 @@ impl Guarded {
         let replaced = functions::replace(&writer.connection, &writer.now)?;
         writer.state.replaced.get_or_init(|| replaced);
         let state = writer.state.clone();
-        writer.connection.update_hook(Some(move |_: Action, _: &str, _: &str, rowid: i64| {
-            if rowid == i64::MAX {
-                state.has_largest_rowid.store(true, Relaxed);
-            }
-        }))?;
+        writer
+            .connection
+            .update_hook(Some(move |_: Action, _: &str, _: &str, rowid: i64| {
+                if rowid == i64::MAX {
+                    state.has_largest_rowid.store(true, Relaxed);
+                }
+            }))?;
         writer.reload_schema().map_err(|error| {
             format!("the schema cannot be loaded; indexes and generated columns must not use date functions: {error}")
         })?;
@@ -115,15 +119,26 @@ impl Guarded {
     }
 
     fn new(mut connection: Connection, steps_max: i32, is_writer: bool) -> rusqlite::Result<Self> {
-        let state = Arc::new(State { is_writer, ..State::default() });
+        let state = Arc::new(State {
+            is_writer,
+            ..State::default()
+        });
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_DEFENSIVE, true)?;
         // The query planner's stability guarantee: a plan does not depend on the parameters of earlier runs.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
         connection.set_prepared_statement_cache_capacity(128);
         let (of_authorizer, of_progress) = (state.clone(), state.clone());
-        connection.authorizer(Some(move |context: AuthContext<'_>| of_authorizer.authorize(&context)))?;
-        connection.progress_handler(steps_max, Some(move || of_progress.is_client.load(Relaxed)))?;
-        Ok(Self { connection, state, now: Arc::default(), steps_max })
+        connection.authorizer(Some(move |context: AuthContext<'_>| {
+            of_authorizer.authorize(&context)
+        }))?;
+        connection
+            .progress_handler(steps_max, Some(move || of_progress.is_client.load(Relaxed)))?;
+        Ok(Self {
+            connection,
+            state,
+            now: Arc::default(),
+            steps_max,
+        })
     }
 
     /// Selects the rules of `version`.
@@ -146,7 +161,9 @@ impl Guarded {
     pub(crate) fn run(&self, statements: &[Statement]) -> Result<Vec<Rows>, StatementError> {
         self.state.has_changed_schema.store(false, Relaxed);
         if statements.len() > STATEMENTS_MAX {
-            return Err(rejected(format!("more than {STATEMENTS_MAX} statements; send fewer at once")));
+            return Err(rejected(format!(
+                "more than {STATEMENTS_MAX} statements; send fewer at once"
+            )));
         }
         let (mut results, mut bytes) = (Vec::new(), 0);
         for statement in statements {
@@ -158,11 +175,17 @@ impl Guarded {
             self.state.is_generated.store(false, Relaxed);
             self.set_limit(Limit::SQLITE_LIMIT_LENGTH, length_max)?;
             let changes_schema = self.state.changes_schema.swap(false, Relaxed);
-            self.state.has_changed_schema.fetch_or(changes_schema, Relaxed);
+            self.state
+                .has_changed_schema
+                .fetch_or(changes_schema, Relaxed);
             // After the largest rowid, another error of the statement may depend on a random rowid.
-            if self.state.has_largest_rowid.load(Relaxed) && !matches!(result, Err(StatementError::Local(_)))
+            if self.state.has_largest_rowid.load(Relaxed)
+                && !matches!(result, Err(StatementError::Local(_)))
             {
-                return Err(rejected(format!("the rowid {} is reserved; use a smaller key", i64::MAX)));
+                return Err(rejected(format!(
+                    "the rowid {} is reserved; use a smaller key",
+                    i64::MAX
+                )));
             }
             results.push(result?);
             if changes_schema {
@@ -174,18 +197,32 @@ impl Guarded {
     }
 
     /// Runs 1 statement, and adds the size of its result to `bytes`.
-    fn run_statement(&self, statement: &Statement, bytes: &mut usize) -> Result<Rows, StatementError> {
+    fn run_statement(
+        &self,
+        statement: &Statement,
+        bytes: &mut usize,
+    ) -> Result<Rows, StatementError> {
         if statement.sql.matches(';').count() > SEMICOLONS_MAX {
-            return Err(rejected(format!("more than {SEMICOLONS_MAX} semicolons; pass text as a parameter")));
+            return Err(rejected(format!(
+                "more than {SEMICOLONS_MAX} semicolons; pass text as a parameter"
+            )));
         }
         let mut count = |length: usize| {
             *bytes += FIELD_BYTES + length;
-            let excess = || rejected(format!("the result exceeds {RESULT_BYTES_MAX} bytes; add a LIMIT"));
-            (*bytes <= RESULT_BYTES_MAX).then_some(()).ok_or_else(excess)
+            let excess = || {
+                rejected(format!(
+                    "the result exceeds {RESULT_BYTES_MAX} bytes; add a LIMIT"
+                ))
+            };
+            (*bytes <= RESULT_BYTES_MAX)
+                .then_some(())
+                .ok_or_else(excess)
         };
         let classify = |error| self.classify(error);
         // A cached statement is not authorized again. With the prefix, a client cannot name a cached statement of the service.
-        let mut prepared = self.prepare_cached(&format!("/**/{}", statement.sql)).map_err(classify)?;
+        let mut prepared = self
+            .prepare_cached(&format!("/**/{}", statement.sql))
+            .map_err(classify)?;
         if self.state.is_writer && prepared.is_explain() != 0 {
             return Err(rejected(
                 "EXPLAIN shows page numbers, which differ between replicas; send it as a query",
@@ -207,9 +244,13 @@ impl Guarded {
         drop(cursor);
         // SQLite names equal columns of a subquery `a`, `a:1` to `a:4`, and then at random.
         if self.state.is_writer && prepared.column_names().any(|name| name.ends_with(":4")) {
-            return Err(rejected("the result has 5 columns that come from the same name; use AS"));
+            return Err(rejected(
+                "the result has 5 columns that come from the same name; use AS",
+            ));
         }
-        let columns = prepared.column_names().map(|name| count(name.len()).map(|()| name.to_owned()));
+        let columns = prepared
+            .column_names()
+            .map(|name| count(name.len()).map(|()| name.to_owned()));
         Ok(Rows {
             columns: columns.collect::<Result<_, _>>()?,
             rows,
@@ -243,7 +284,10 @@ impl Guarded {
                 format!("{message}: the README lists the SQL that cannot be replicated")
             }
             ErrorCode::OperationInterrupted => {
-                format!("the statement exceeds {} steps; add an index, or divide the work", self.steps_max)
+                format!(
+                    "the statement exceeds {} steps; add an index, or divide the work",
+                    self.steps_max
+                )
             }
             _ => return StatementError::Local(error),
         };
@@ -251,7 +295,11 @@ impl Guarded {
     }
 
     pub(crate) fn rollback_if_open(&self) -> rusqlite::Result<()> {
-        if self.is_autocommit() { Ok(()) } else { self.execute_batch("ROLLBACK") }
+        if self.is_autocommit() {
+            Ok(())
+        } else {
+            self.execute_batch("ROLLBACK")
+        }
     }
 
     /// Discards the parsed schema and the cached statements. Plans and errors are then the same as on a member that has just started.
@@ -262,26 +310,47 @@ impl Guarded {
 
     /// Reloads the schema if the last call of [`run`](Self::run) has changed it.
     pub(crate) fn reload_schema_if_changed(&self) -> rusqlite::Result<()> {
-        if self.state.has_changed_schema.load(Relaxed) { self.reload_schema() } else { Ok(()) }
+        if self.state.has_changed_schema.load(Relaxed) {
+            self.reload_schema()
+        } else {
+            Ok(())
+        }
     }
 
     fn check_schema(&self) -> Result<(), StatementError> {
-        let found = self.query_row(UNSUPPORTED_TABLE, [], |row| <(String, String)>::try_from(row)).optional();
+        let found = self
+            .query_row(UNSUPPORTED_TABLE, [], |row| {
+                <(String, String)>::try_from(row)
+            })
+            .optional();
         let found = found.map_err(|error| self.classify(error))?;
-        found.map_or(Ok(()), |(table, reason)| Err(rejected(format!("the table {table:?} {reason}"))))
+        found.map_or(Ok(()), |(table, reason)| {
+            Err(rejected(format!("the table {table:?} {reason}")))
+        })
     }
 
     /// Checks what clients' statements cannot produce, but an initial database can contain.
     fn check_existing_data(&self) -> Result<(), StatementError> {
         // rusqlite panics at a column name that is not valid UTF-8.
         let mut schema = self.prepare("SELECT sql FROM sqlite_schema WHERE sql NOT NULL")?;
-        if !schema.query_map([], |row| Ok(row.get_ref(0)?.as_str().is_ok()))?.all(|valid| valid == Ok(true)) {
-            return Err(rejected("the schema cannot be read as UTF-8; rename its tables and columns"));
+        if !schema
+            .query_map([], |row| Ok(row.get_ref(0)?.as_str().is_ok()))?
+            .all(|valid| valid == Ok(true))
+        {
+            return Err(rejected(
+                "the schema cannot be read as UTF-8; rename its tables and columns",
+            ));
         }
         let sql = "SELECT name FROM pragma_table_list WHERE schema = 'main' AND type = 'table' AND NOT wr";
-        for table in self.prepare(sql)?.query_map([], |row| row.get::<_, String>(0))? {
+        for table in self
+            .prepare(sql)?
+            .query_map([], |row| row.get::<_, String>(0))?
+        {
             let table = format!("\"{}\"", table?.replace('"', "\"\""));
-            if self.prepare(&format!("SELECT 1 FROM {table} WHERE _rowid_ = ?"))?.exists([i64::MAX])? {
+            if self
+                .prepare(&format!("SELECT 1 FROM {table} WHERE _rowid_ = ?"))?
+                .exists([i64::MAX])?
+            {
                 return Err(rejected(format!(
                     "the table {table} has the rowid {}; use a smaller key",
                     i64::MAX
@@ -310,24 +379,41 @@ impl State {
                 .flatten()
                 .any(|name| name.eq_ignore_ascii_case(function_name)),
             A::Select | A::Recursive | A::Function { .. } => true,
-            A::Read { table_name, .. } | A::Update { table_name, .. } | A::Delete { table_name }
+            A::Read { table_name, .. }
+            | A::Update { table_name, .. }
+            | A::Delete { table_name }
                 if is_generated && table_name.starts_with("sqlite_") =>
             {
                 true
             }
-            A::Pragma { pragma_name: "quick_check", .. } => is_generated,
+            A::Pragma {
+                pragma_name: "quick_check",
+                ..
+            } => is_generated,
             // For `DROP COLUMN`, SQLite passes the column in place of the database.
             A::AlterTable { table_name, .. } => self.authorize_drop_or_alter(table_name),
-            _ if context.database_name.is_some_and(|name| !name.eq_ignore_ascii_case("main")) => false,
+            _ if context
+                .database_name
+                .is_some_and(|name| !name.eq_ignore_ascii_case("main")) =>
+            {
+                false
+            }
             // Page numbers depend on the division of the log into batches. The column reads as NULL.
-            A::Read { table_name: "sqlite_master", column_name: "rootpage" } => return Authorization::Ignore,
+            A::Read {
+                table_name: "sqlite_master",
+                column_name: "rootpage",
+            } => return Authorization::Ignore,
             A::Read { table_name, .. } => {
                 let is = |name| table_name.eq_ignore_ascii_case(name);
                 !is("quorate_records") && !(self.is_writer && (is("quorate_feed") || is("dbstat")))
             }
-            A::Insert { table_name: "quorate_outbox" } | A::Reindex { .. } => true,
+            A::Insert {
+                table_name: "quorate_outbox",
+            }
+            | A::Reindex { .. } => true,
             A::Insert { table_name } | A::Update { table_name, .. } | A::Delete { table_name } => {
-                self.changes_schema.fetch_or(table_name.starts_with("sqlite_stat"), Relaxed);
+                self.changes_schema
+                    .fetch_or(table_name.starts_with("sqlite_stat"), Relaxed);
                 table_name == "quorate_timers"
                     || !(is_reserved(table_name) || table_name == "sqlite_sequence")
             }
@@ -335,7 +421,9 @@ impl State {
             A::CreateTable { table_name }
             | A::CreateIndex { table_name, .. }
             | A::CreateTrigger { table_name, .. }
-            | A::CreateView { view_name: table_name }
+            | A::CreateView {
+                view_name: table_name,
+            }
             | A::Analyze { table_name } => {
                 self.changes_schema.store(true, Relaxed);
                 !is_reserved(table_name)
@@ -343,10 +431,16 @@ impl State {
             A::DropTable { table_name }
             | A::DropIndex { table_name, .. }
             | A::DropTrigger { table_name, .. }
-            | A::DropView { view_name: table_name } => self.authorize_drop_or_alter(table_name),
+            | A::DropView {
+                view_name: table_name,
+            } => self.authorize_drop_or_alter(table_name),
             _ => false,
         };
-        if is_allowed { Authorization::Allow } else { Authorization::Deny }
+        if is_allowed {
+            Authorization::Allow
+        } else {
+            Authorization::Deny
+        }
     }
 
     fn authorize_drop_or_alter(&self, table: &str) -> bool {
@@ -358,7 +452,10 @@ impl State {
 
 /// Returns whether `table` belongs to the service.
 fn is_reserved(table: &str) -> bool {
-    table.as_bytes().first_chunk::<8>().is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"quorate_"))
+    table
+        .as_bytes()
+        .first_chunk::<8>()
+        .is_some_and(|prefix| prefix.eq_ignore_ascii_case(b"quorate_"))
 }
 
 fn rejected(message: impl Into<String>) -> StatementError {

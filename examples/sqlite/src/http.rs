@@ -28,7 +28,10 @@ const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Parses the URL of a webhook.
 pub(crate) fn parse_url(text: &str) -> Result<Uri, &'static str> {
-    let url = text.parse().ok().filter(|url: &Uri| url.scheme_str() == Some("http"));
+    let url = text
+        .parse()
+        .ok()
+        .filter(|url: &Uri| url.scheme_str() == Some("http"));
     url.ok_or("write http://HOST:PORT/PATH")
 }
 
@@ -42,20 +45,36 @@ pub(crate) async fn post(url: &Uri, delivery: Delivery<String>) -> Result<(), Di
         .header("fencing-token", delivery.fencing_token)
         .body(delivery.event)?;
     let exchange = async {
-        let stream =
-            TcpStream::connect(format!("{}:{}", authority.host(), url.port_u16().unwrap_or(80))).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let stream = TcpStream::connect(format!(
+            "{}:{}",
+            authority.host(),
+            url.port_u16().unwrap_or(80)
+        ))
+        .await?;
+        let (mut sender, connection) =
+            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         // The connection ends when the sender and the response are dropped.
-        let status = async move { sender.send_request(request).await.map(|response| response.status()) };
+        let status = async move {
+            sender
+                .send_request(request)
+                .await
+                .map(|response| response.status())
+        };
         Ok::<_, DiskError>(tokio::join!(status, connection).0?)
     };
     let status = timeout(TIMEOUT, exchange).await??;
-    if status.is_success() { Ok(()) } else { Err(format!("{url} responds with {status}").into()) }
+    if status.is_success() {
+        Ok(())
+    } else {
+        Err(format!("{url} responds with {status}").into())
+    }
 }
 
 /// Returns the route of the change feed.
 pub(crate) fn feed(node: Node<OnDisk<Sqlite>>) -> Router {
-    Router::new().route("/changes/{from}", get(page)).with_state(node)
+    Router::new()
+        .route("/changes/{from}", get(page))
+        .with_state(node)
 }
 
 /// Responds with the committed transactions at `from` or later, and with the position and the cursor of the next page. `from` is a
@@ -66,8 +85,10 @@ async fn page(
 ) -> Result<Json<Value>, (StatusCode, String)> {
     let changes = from.parse().map(|cursor| node.resume_changes(cursor));
     let changes = changes.or_else(|_| from.parse().map(|position| node.changes(position)));
-    let (mut changes, mut deadline) =
-        (changes.map_err(with_status(StatusCode::BAD_REQUEST))?, Instant::now() + TIMEOUT);
+    let (mut changes, mut deadline) = (
+        changes.map_err(with_status(StatusCode::BAD_REQUEST))?,
+        Instant::now() + TIMEOUT,
+    );
     let (mut page, mut bytes) = (Vec::new(), 0);
     while bytes < PAGE_BYTES_MAX
         && let Ok(change) = timeout_at(deadline, changes.next()).await
@@ -88,11 +109,21 @@ async fn page(
         page.push((change.position, statements));
         deadline = deadline.min(Instant::now() + PAGE_TIME_MAX);
     }
-    let level = ReadLevel::AtLeast(page.last().map_or_else(Default::default, |(position, _)| position.index));
-    let committed = node.read_at(level, |database| without_rejected(database, page)).await;
+    let level = ReadLevel::AtLeast(
+        page.last()
+            .map_or_else(Default::default, |(position, _)| position.index),
+    );
+    let committed = node
+        .read_at(level, |database| without_rejected(database, page))
+        .await;
     let committed = committed.map_err(with_status(StatusCode::SERVICE_UNAVAILABLE))??;
-    let (next, cursor) = (changes.position().to_string(), changes.cursor().map(|cursor| cursor.to_string()));
-    Ok(Json(json!({ "changes": committed, "next": next, "cursor": cursor })))
+    let (next, cursor) = (
+        changes.position().to_string(),
+        changes.cursor().map(|cursor| cursor.to_string()),
+    );
+    Ok(Json(
+        json!({ "changes": committed, "next": next, "cursor": cursor }),
+    ))
 }
 
 fn without_rejected(
@@ -101,12 +132,21 @@ fn without_rejected(
 ) -> Result<Vec<Value>, (StatusCode, String)> {
     let mut committed = Vec::new();
     for (position, statements) in page {
-        match database.was_rejected(position).map_err(with_status(StatusCode::SERVICE_UNAVAILABLE))? {
+        match database
+            .was_rejected(position)
+            .map_err(with_status(StatusCode::SERVICE_UNAVAILABLE))?
+        {
             Some(true) => {}
             Some(false) => {
-                committed.push(json!({ "position": position.to_string(), "statements": statements }));
+                committed
+                    .push(json!({ "position": position.to_string(), "statements": statements }));
             }
-            None => return Err((StatusCode::GONE, format!("{position} is too old; read the state again"))),
+            None => {
+                return Err((
+                    StatusCode::GONE,
+                    format!("{position} is too old; read the state again"),
+                ));
+            }
         }
     }
     Ok(committed)

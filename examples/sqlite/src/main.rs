@@ -121,7 +121,11 @@ fn parse_cluster(name: &str) -> Result<String, String> {
     }
 }
 
-async fn start(cluster: &str, member: &Member, secret: Secret) -> Result<Node<OnDisk<Sqlite>>, DiskError> {
+async fn start(
+    cluster: &str,
+    member: &Member,
+    secret: Secret,
+) -> Result<Node<OnDisk<Sqlite>>, DiskError> {
     if StoppedLog::locate(&member.data).as_ref() == Some(&member.data) {
         let data = member.data.display();
         return Err(format!(
@@ -130,14 +134,25 @@ async fn start(cluster: &str, member: &Member, secret: Secret) -> Result<Node<On
         .into());
     }
     let state = match &member.initial {
-        Some(initial) => OnDisk::open_with_initial(member.data.join("state"), initial, Sqlite::open)?,
+        Some(initial) => {
+            OnDisk::open_with_initial(member.data.join("state"), initial, Sqlite::open)?
+        }
         None => OnDisk::open(member.data.join("state"), Sqlite::open)?,
     };
     let config = NodeConfig::default().label(Sqlite::CLIENT_ADDRESS_LABEL, &member.listen);
-    let builder = Node::builder(cluster, member.id, member.peers.iter().map(|peer| peer.0), state)
-        .config(config.keep_bytes(member.keep_bytes))
-        .storage(FileLog::open(member.data.join("log"))?)
-        .transport(Tcp::bind(member.id, &member.peers).await?.with_secret(secret));
+    let builder = Node::builder(
+        cluster,
+        member.id,
+        member.peers.iter().map(|peer| peer.0),
+        state,
+    )
+    .config(config.keep_bytes(member.keep_bytes))
+    .storage(FileLog::open(member.data.join("log"))?)
+    .transport(
+        Tcp::bind(member.id, &member.peers)
+            .await?
+            .with_secret(secret),
+    );
     let builder = if member.join { builder.join() } else { builder };
     Ok(match member.engine {
         Engine::Raft => builder.engine::<Raft>().start_async().await?,
@@ -149,15 +164,20 @@ async fn start(cluster: &str, member: &Member, secret: Secret) -> Result<Node<On
 async fn serve(cluster: &str, member: Member, secret: Secret) -> Result<(), DiskError> {
     let node = start(cluster, &member, secret.clone()).await?;
     let access = ClientAccess::default().secret(Permission::Administer, secret);
-    let _clients =
-        ClientListenerConfig::default().open_with_access(&*member.listen, node.clone(), access).await?;
+    let _clients = ClientListenerConfig::default()
+        .open_with_access(&*member.listen, node.clone(), access)
+        .await?;
     if let Some(url) = member.webhook {
         let node = node.clone();
-        tokio::spawn(async move { node.deliver_outbox(|delivery| http::post(&url, delivery)).await });
+        tokio::spawn(async move {
+            node.deliver_outbox(|delivery| http::post(&url, delivery))
+                .await
+        });
     }
     if let Some(address) = member.feed {
-        let listener =
-            TcpListener::bind(&address).await.map_err(|error| format!("--feed {address}: {error}"))?;
+        let listener = TcpListener::bind(&address)
+            .await
+            .map_err(|error| format!("--feed {address}: {error}"))?;
         tokio::spawn(axum::serve(listener, http::feed(node.clone())).into_future());
     }
     let mut terminate = signal(SignalKind::terminate())?;
@@ -172,10 +192,20 @@ async fn serve(cluster: &str, member: Member, secret: Secret) -> Result<(), Disk
 
 /// Prints a line of JSON for each statement.
 fn print(outcome: Outcome) -> Result<(), DiskError> {
-    Ok(outcome?.iter().try_for_each(|rows| writeln!(stdout(), "{}", json::rows(rows)))?)
+    Ok(outcome?
+        .iter()
+        .try_for_each(|rows| writeln!(stdout(), "{}", json::rows(rows)))?)
 }
 
-async fn run(Options { secret, cluster, members, action, .. }: Options) -> Result<(), DiskError> {
+async fn run(
+    Options {
+        secret,
+        cluster,
+        members,
+        action,
+        ..
+    }: Options,
+) -> Result<(), DiskError> {
     let secret = Secret::from_file(secret)?;
     let client = || {
         let members = Remote::members_with_secret(cluster.clone(), members.clone(), secret.clone());

@@ -17,7 +17,9 @@ impl DiskStateMachine for Sqlite {
         let mut batch = self.begin()?;
         batch.set_version(commands.version())?;
         for record in commands.apply(|at, command| command.apply(&mut batch, at))? {
-            batch.prepare_cached("REPLACE INTO quorate_records VALUES (?, ?)")?.execute(record)?;
+            batch
+                .prepare_cached("REPLACE INTO quorate_records VALUES (?, ?)")?
+                .execute(record)?;
         }
         batch.commit()
     }

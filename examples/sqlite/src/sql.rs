@@ -20,7 +20,10 @@ pub struct Statement {
 impl Statement {
     /// Creates a statement without parameters.
     pub fn new(sql: impl Into<String>) -> Self {
-        Self { sql: sql.into(), parameters: Vec::new() }
+        Self {
+            sql: sql.into(),
+            parameters: Vec::new(),
+        }
     }
 
     /// Adds the value of the next parameter.
@@ -75,7 +78,9 @@ impl From<ValueRef<'_>> for Value {
             ValueRef::Null => Self::Null,
             ValueRef::Integer(number) => Self::Integer(number),
             ValueRef::Real(number) => Self::Real(number),
-            ValueRef::Text(text) => str::from_utf8(text).map_or_else(|_| Self::Blob(text.into()), Self::from),
+            ValueRef::Text(text) => {
+                str::from_utf8(text).map_or_else(|_| Self::Blob(text.into()), Self::from)
+            }
             ValueRef::Blob(bytes) => Self::Blob(bytes.into()),
         }
     }
@@ -105,7 +110,10 @@ pub struct SqlError {
 impl SqlError {
     /// Creates an error with the code `SQLITE_ERROR`.
     pub(crate) fn new(message: impl Into<String>) -> Self {
-        Self { code: 1, message: message.into() }
+        Self {
+            code: 1,
+            message: message.into(),
+        }
     }
 }
 

@@ -10,7 +10,9 @@ use std::error::Error;
 use quorate::backup::RestoreListener;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
-use quorate::{ApplyContext, FileLog, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde};
+use quorate::{
+    ApplyContext, FileLog, Node, Queryable, Raft, StateMachine, Tcp, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 use status_page::{PagePassword, StatusPageConfig};
 use tokio::signal::unix::{SignalKind, signal};
@@ -45,12 +47,18 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [cluster, id, mode @ ..] = &words[..] else {
         return Err("usage: service CLUSTER ID [join | restore OLD]".into());
     };
-    let (id, first_port): (u64, u64) = (id.parse()?, var("PORT").map_or(Ok(7000), |port| port.parse())?);
+    let (id, first_port): (u64, u64) = (
+        id.parse()?,
+        var("PORT").map_or(Ok(7000), |port| port.parse())?,
+    );
     let [peers, clients, pages] =
         [0, 10, 20].map(|offset| move |id| format!("127.0.0.1:{}", first_port + offset + id));
     let access = ClientAccess::default()
         .secret(Permission::Write, Secret::from_file("service.secret")?)
-        .secret(Permission::Administer, Secret::from_file("operator.secret")?);
+        .secret(
+            Permission::Administer,
+            Secret::from_file("operator.secret")?,
+        );
     // Keep this secret from clients: with it they could pose as a member and write anything.
     let peer_secret = Secret::from_file("members.secret")?;
     let password = PagePassword::from_file("page.secret")?;
@@ -58,17 +66,31 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut state = Counter::default();
     if let [_, old_cluster] = mode {
         let listener = RestoreListener::open(clients(id), cluster, access.clone()).await?;
-        state = listener.begin::<Raft, _, _>(old_cluster, [1, 2, 3], id, log, Counter::default).await;
+        state = listener
+            .begin::<Raft, _, _>(old_cluster, [1, 2, 3], id, log, Counter::default)
+            .await;
     }
     let builder = Node::builder(cluster, id, [1, 2, 3], state)
         .engine::<Raft>()
         .storage(log()?)
-        .transport(Tcp::bind(id, &[1, 2, 3, 4, 5].map(|id| (id, peers(id)))).await?.with_secret(peer_secret));
-    let node = if mode == ["join"] { builder.join().start()? } else { builder.start()? };
-    let _listener =
-        ClientListenerConfig::default().open_with_access(clients(id), node.clone(), access).await?;
+        .transport(
+            Tcp::bind(id, &[1, 2, 3, 4, 5].map(|id| (id, peers(id))))
+                .await?
+                .with_secret(peer_secret),
+        );
+    let node = if mode == ["join"] {
+        builder.join().start()?
+    } else {
+        builder.start()?
+    };
+    let _listener = ClientListenerConfig::default()
+        .open_with_access(clients(id), node.clone(), access)
+        .await?;
     let page = StatusPageConfig::default().admin_command(Some("quorate".to_owned()));
-    let _page = page.password(Some(password)).open(pages(id), node.clone()).await?;
+    let _page = page
+        .password(Some(password))
+        .open(pages(id), node.clone())
+        .await?;
     let mut terminate = signal(SignalKind::terminate())?;
     // Transfers leadership on shutdown. If the node fails, the process exits with an error and a supervisor restarts it.
     Ok(node.run_until(terminate.recv()).await?)

@@ -33,17 +33,25 @@ pub(crate) fn is_stream(file: &Path) -> bool {
 
 /// Returns the name of a backup that is read, for messages.
 pub(crate) fn name_of(file: &Path) -> String {
-    if is_stream(file) { "standard input".to_owned() } else { file.display().to_string() }
+    if is_stream(file) {
+        "standard input".to_owned()
+    } else {
+        file.display().to_string()
+    }
 }
 
 /// Opens standard input or standard output as a file, which has no line buffer. Refuses a terminal.
 fn open_stream(stream: impl AsFd + IsTerminal, remedy: &str) -> Result<File, Explanation> {
     if stream.is_terminal() {
-        return Err(Explanation::new("a backup is binary, and `-` stands for a terminal here")
-            .with_remedy(format!("{remedy}, or name a file")));
+        return Err(
+            Explanation::new("a backup is binary, and `-` stands for a terminal here")
+                .with_remedy(format!("{remedy}, or name a file")),
+        );
     }
-    let duplicate =
-        stream.as_fd().try_clone_to_owned().map_err(|error| format!("`-` cannot be opened: {error}"))?;
+    let duplicate = stream
+        .as_fd()
+        .try_clone_to_owned()
+        .map_err(|error| format!("`-` cannot be opened: {error}"))?;
     Ok(File::from_std(duplicate.into()))
 }
 
@@ -55,8 +63,10 @@ pub(crate) async fn write(
     is_local: bool,
     options: &Options,
 ) -> Result<(), Failure> {
-    let info =
-        store(file, overwrite, async |out, name: &str| receive(admin, is_local, out, name).await).await?;
+    let info = store(file, overwrite, async |out, name: &str| {
+        receive(admin, is_local, out, name).await
+    })
+    .await?;
     let text = description(&info, file, options.group, options);
     if is_stream(file) {
         // Standard output holds only the backup. It is complete even if its description cannot be shown.
@@ -74,14 +84,22 @@ pub(crate) async fn store<T>(
     fill: impl AsyncFnOnce(File, &str) -> Result<T, Explanation>,
 ) -> Result<T, Explanation> {
     if is_stream(file) {
-        return fill(open_stream(std::io::stdout(), "redirect standard output")?, "standard output").await;
+        return fill(
+            open_stream(std::io::stdout(), "redirect standard output")?,
+            "standard output",
+        )
+        .await;
     }
-    let (destination, name) = (target::resolve(file, overwrite)?, file.display().to_string());
+    let (destination, name) = (
+        target::resolve(file, overwrite)?,
+        file.display().to_string(),
+    );
     let write_error = |error| write_error(&name, &error);
     // Install the signal handlers before creating the file, which an interruption would otherwise leave behind.
-    let interrupted =
-        interruption().map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
-    let (temporary_file, temporary_path) = target::create_temporary(&destination).map_err(write_error)?;
+    let interrupted = interruption()
+        .map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
+    let (temporary_file, temporary_path) =
+        target::create_temporary(&destination).map_err(write_error)?;
     let writing = fill(File::from_std(temporary_file), &name);
     let info = tokio::select! {
         info = writing => info?,
@@ -89,7 +107,9 @@ pub(crate) async fn store<T>(
     };
     // Check again: a file may have appeared at the destination meanwhile.
     let destination = target::resolve(file, overwrite)?;
-    temporary_path.persist(&destination).map_err(|error| write_error(error.error))?;
+    temporary_path
+        .persist(&destination)
+        .map_err(|error| write_error(error.error))?;
     // The backup is in place even if the directory's permissions do not allow the sync.
     let _ = tokio::task::spawn_blocking(move || durable::sync_name(&destination)).await;
     Ok(info)
@@ -104,19 +124,26 @@ async fn receive(
 ) -> Result<BackupInfo, Explanation> {
     let bar = spinner("the node takes a snapshot");
     let (to, from) = duplex(paced::PIECE_BYTES);
-    let to = WithProgress { inner: to, bar: bar.clone() };
+    let to = WithProgress {
+        inner: to,
+        bar: bar.clone(),
+    };
     let on_start = |info: &BackupInfo| {
         bar.set_style(bytes_style());
         bar.set_length(info.state_bytes);
         bar.reset();
     };
-    let (info, stored) = join(admin.backup_with(to, is_local, on_start), paced::store(from, out)).await;
+    let (info, stored) = join(
+        admin.backup_with(to, is_local, on_start),
+        paced::store(from, out),
+    )
+    .await;
     // Report a disk error first, because the client sees it only as a broken pipe.
     stored.map_err(|error| write_error(name, &error))?;
     info.map_err(|error| match error {
-        Error::NoLeader { removed: None, .. } if !is_local => error
-            .explain()
-            .with_remedy("try again; --local backs up without a leader, and may lack the last writes"),
+        Error::NoLeader { removed: None, .. } if !is_local => error.explain().with_remedy(
+            "try again; --local backs up without a leader, and may lack the last writes",
+        ),
         error => error.explain(),
     })
 }
@@ -127,7 +154,10 @@ pub(crate) fn write_error(name: &str, error: &io::Error) -> String {
 
 /// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no longer kill the process.
 pub(crate) fn interruption() -> io::Result<impl Future<Output = ()>> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let (mut interrupt, mut terminate) = (
+        signal(SignalKind::interrupt())?,
+        signal(SignalKind::terminate())?,
+    );
     let mut hangup = signal(SignalKind::hangup())?;
     Ok(async move {
         tokio::select! {
@@ -145,7 +175,9 @@ pub(crate) async fn check(file: &Path, options: &Options) -> Result<(), Explanat
 }
 
 async fn read(from: &mut WithProgress<File>, file: &Path) -> Result<BackupInfo, Explanation> {
-    BackupInfo::read(from).await.map_err(|error| error.explain().with_context(name_of(file)))
+    BackupInfo::read(from)
+        .await
+        .map_err(|error| error.explain().with_context(name_of(file)))
 }
 
 /// Opens a backup for reading. `-` is standard input.
@@ -157,7 +189,11 @@ pub(crate) async fn open(file: &Path) -> Result<WithProgress<File>, Explanation>
         File::open(file).await.map_err(read_error)?
     };
     let metadata = inner.metadata().await.map_err(read_error)?;
-    let bar = if metadata.is_file() { bar(metadata.len()) } else { spinner("the backup is read") };
+    let bar = if metadata.is_file() {
+        bar(metadata.len())
+    } else {
+        spinner("the backup is read")
+    };
     Ok(WithProgress { inner, bar })
 }
 
@@ -171,12 +207,19 @@ pub(crate) async fn open_repeatable(file: &Path) -> Result<WithProgress<File>, E
         let mut inner = File::from_std(tempfile::tempfile()?);
         let bytes = io::copy(&mut from, &mut inner).await?;
         inner.rewind().await?;
-        io::Result::Ok(WithProgress { inner, bar: bar(bytes) })
+        io::Result::Ok(WithProgress {
+            inner,
+            bar: bar(bytes),
+        })
     };
     copied.await.map_err(|error| {
         let directory = std::env::temp_dir();
-        Explanation::new(format!("{} cannot be copied to {}: {error}", name_of(file), directory.display()))
-            .with_remedy("name another directory in TMPDIR")
+        Explanation::new(format!(
+            "{} cannot be copied to {}: {error}",
+            name_of(file),
+            directory.display()
+        ))
+        .with_remedy("name another directory in TMPDIR")
     })
 }
 
@@ -195,19 +238,29 @@ pub(crate) async fn restore(
     while let [(endpoint, node), others @ ..] = remaining {
         if let Err(failure) = send(&mut from, node).await {
             let restored = &nodes[..nodes.len() - remaining.len()];
-            let problem = failure.explanation.with_context(format!("node at {endpoint}"));
+            let problem = failure
+                .explanation
+                .with_context(format!("node at {endpoint}"));
             if restored.is_empty() {
-                return Err(Failure { explanation: problem, may_have_happened: failure.may_have_happened });
+                return Err(Failure {
+                    explanation: problem,
+                    may_have_happened: failure.may_have_happened,
+                });
             }
-            let (restored, retry_command) =
-                (join_endpoints(restored), restore_command(file, &join_endpoints(remaining)));
+            let (restored, retry_command) = (
+                join_endpoints(restored),
+                restore_command(file, &join_endpoints(remaining)),
+            );
             return Err(Failure::after_change(format!(
                 "{problem}\nThese nodes have restored the backup, and keep it: {restored}. Once the node at {endpoint} waits for a backup again: {retry_command}"
             )));
         }
         if !options.json {
-            print(&format!("The node at {} has restored the backup.\n", printable(endpoint)))
-                .map_err(Failure::after_change)?;
+            print(&format!(
+                "The node at {} has restored the backup.\n",
+                printable(endpoint)
+            ))
+            .map_err(Failure::after_change)?;
         }
         remaining = others;
     }
@@ -215,17 +268,24 @@ pub(crate) async fn restore(
 }
 
 async fn send(from: &mut WithProgress<File>, node: &AdminClient) -> Result<(), Failure> {
-    from.rewind().await.map_err(|error| format!("the backup cannot be read again: {error}"))?;
+    from.rewind()
+        .await
+        .map_err(|error| format!("the backup cannot be read again: {error}"))?;
     node.restore(from).await.map_err(Failure::of_change)
 }
 
 /// Checks that every node waits for a backup, so that no node restores while another cannot. Retries while new nodes open their ports.
 async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Result<(), String> {
-    let (bar, deadline) = (spinner("the nodes open their ports"), Instant::now() + STARTUP_TIMEOUT);
+    let (bar, deadline) = (
+        spinner("the nodes open their ports"),
+        Instant::now() + STARTUP_TIMEOUT,
+    );
     let responses = nodes.iter().map(async |(_, node)| {
         loop {
             match node.awaits_backup().await {
-                Err(error) if error.is_unreachable() && Instant::now() < deadline => sleep(TICK).await,
+                Err(error) if error.is_unreachable() && Instant::now() < deadline => {
+                    sleep(TICK).await
+                }
                 response => return response,
             }
         }
@@ -246,7 +306,10 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
     if !running.is_empty() {
         let advice = match &waiting[..] {
             [] => "they need no other backup".to_owned(),
-            waiting => format!("continue with the others: {}", restore_command(file, &waiting.join(","))),
+            waiting => format!(
+                "continue with the others: {}",
+                restore_command(file, &waiting.join(","))
+            ),
         };
         problems.push(format!(
             "these nodes run already: {}. If they have restored this backup, {advice}. If not, name nodes that wait for a backup",
@@ -263,7 +326,11 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
 }
 
 fn join_endpoints(nodes: &[(&str, AdminClient)]) -> String {
-    nodes.iter().map(|(endpoint, _)| *endpoint).collect::<Vec<_>>().join(",")
+    nodes
+        .iter()
+        .map(|(endpoint, _)| *endpoint)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 fn restore_command(file: &Path, endpoints: &str) -> String {
@@ -283,12 +350,26 @@ fn description(info: &BackupInfo, file: &Path, group: Option<u32>, options: &Opt
 
 /// Returns a backup's metadata as lines of text.
 pub(crate) fn text(info: &BackupInfo, file: &Path) -> String {
-    format!("{}: {}", printable(&file.display().to_string()), printable_lines(&info.to_string()))
+    format!(
+        "{}: {}",
+        printable(&file.display().to_string()),
+        printable_lines(&info.to_string())
+    )
 }
 
 /// Returns a backup's metadata as a JSON object.
 pub(crate) fn json(info: &BackupInfo, file: &Path) -> Value {
-    let BackupInfo { cluster, engine, service, index, log_time, taken_at, state_bytes, checksum, .. } = info;
+    let BackupInfo {
+        cluster,
+        engine,
+        service,
+        index,
+        log_time,
+        taken_at,
+        state_bytes,
+        checksum,
+        ..
+    } = info;
     json!({
         "file": file.display().to_string(),
         "cluster": cluster.as_str(),
@@ -315,7 +396,10 @@ fn spinner(message: &'static str) -> ProgressBar {
 
 /// Awaits `work`, and meanwhile shows `message` on the terminal.
 pub(crate) async fn with_spinner<T>(message: &'static str, work: impl Future<Output = T>) -> T {
-    let _shown = WithProgress { inner: (), bar: spinner(message) };
+    let _shown = WithProgress {
+        inner: (),
+        bar: spinner(message),
+    };
     work.await
 }
 
@@ -324,8 +408,9 @@ fn bar(bytes: u64) -> ProgressBar {
 }
 
 fn bytes_style() -> ProgressStyle {
-    let style =
-        ProgressStyle::with_template("{wide_bar} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left");
+    let style = ProgressStyle::with_template(
+        "{wide_bar} {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left",
+    );
     style.unwrap_or_else(|_| ProgressStyle::default_bar())
 }
 
@@ -378,7 +463,11 @@ impl<T: AsyncRead + Unpin> AsyncRead for WithProgress<T> {
 }
 
 impl<T: AsyncWrite + Unpin> AsyncWrite for WithProgress<T> {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = Pin::new(&mut this.inner).poll_write(cx, bytes);
         if let Poll::Ready(Ok(written)) = &written {

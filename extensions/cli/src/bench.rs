@@ -59,7 +59,9 @@ pub(crate) struct Settings {
 
 /// Accepts a positive duration of less than a day.
 fn within_a_day(time: Result<Duration, String>) -> Result<Duration, String> {
-    let time = time.ok().filter(|time| !time.is_zero() && time.as_secs() < 24 * 3600);
+    let time = time
+        .ok()
+        .filter(|time| !time.is_zero() && time.as_secs() < 24 * 3600);
     time.ok_or_else(|| {
         "use a number above 0, such as 0.5, or a time such as 1m30s, for less than a day".to_owned()
     })
@@ -76,7 +78,9 @@ fn rate(text: &str) -> Result<u32, String> {
 
 fn write_bytes(text: &str) -> Result<u32, String> {
     let bytes = u32::try_from(size::bytes(text)?).ok();
-    bytes.filter(|bytes| *bytes <= 64 << 20).ok_or_else(|| "write at most 64Mi".to_owned())
+    bytes
+        .filter(|bytes| *bytes <= 64 << 20)
+        .ok_or_else(|| "write at most 64Mi".to_owned())
 }
 
 /// A kind of request.
@@ -123,30 +127,48 @@ pub(crate) async fn run(
     options: &Options,
 ) -> Result<(), String> {
     let (endpoint, node) = choose_node(&client(endpoints)).await?;
-    let kinds = settings.only.map_or(vec![Kind::Writes, Kind::Reads], |kind| vec![kind]);
-    let title = options.text_in_group(&format!("{node} at {endpoint}, writes of {} bytes", settings.size));
+    let kinds = settings
+        .only
+        .map_or(vec![Kind::Writes, Kind::Reads], |kind| vec![kind]);
+    let title = options.text_in_group(&format!(
+        "{node} at {endpoint}, writes of {} bytes",
+        settings.size
+    ));
     let series = kinds.iter().map(|kind| Series::new(kind.name())).collect();
     let mut bench = Bench {
         settings,
         is_json: options.json,
-        connections: (0..settings.connections).map(|_| Arc::new(client(&[&endpoint]))).collect(),
+        connections: (0..settings.connections)
+            .map(|_| Arc::new(client(&[&endpoint])))
+            .collect(),
         padding: vec![0; settings.size as usize].into(),
         kinds,
         report: Report::new(printable(&title), settings.latency_bound, series),
     };
     bench.check(&endpoint).await?;
     bench.write_plot()?;
-    let interrupted =
-        interruption().map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
-    bench.print_text(&format!("{}\n\n{}", bench.report.title, bench.report.header()))?;
+    let interrupted = interruption()
+        .map_err(|error| format!("the signal handlers cannot be installed: {error}"))?;
+    bench.print_text(&format!(
+        "{}\n\n{}",
+        bench.report.title,
+        bench.report.header()
+    ))?;
     let measured = tokio::select! {
         measured = bench.measure() => Some(measured),
         () = interrupted => None,
     };
     if options.json {
-        print(&format!("{}\n", options.json_in_group(bench.to_json(&endpoint, measured == Some(Ok(()))))))?;
+        print(&format!(
+            "{}\n",
+            options.json_in_group(bench.to_json(&endpoint, measured == Some(Ok(()))))
+        ))?;
     }
-    let note = if measured.is_none() { "Interrupted. " } else { "" };
+    let note = if measured.is_none() {
+        "Interrupted. "
+    } else {
+        ""
+    };
     bench.print_text(&format!("\n{note}{}", bench.report.summary()))?;
     measured.unwrap_or(Ok(()))
 }
@@ -160,10 +182,15 @@ async fn choose_node(admin: &AdminClient) -> Result<(String, String), String> {
             Err(error) => errors.push(error.to_string()),
         }
     }
-    let leaders = nodes.iter().filter(|(_, status)| status.leader == Some(status.node));
+    let leaders = nodes
+        .iter()
+        .filter(|(_, status)| status.leader == Some(status.node));
     let leader = leaders.max_by_key(|(_, status)| status.generation);
     let (endpoint, status) = leader.or(nodes.first()).ok_or_else(|| errors.join("\n"))?;
-    Ok(((*endpoint).to_owned(), format!("Node {} ({})", status.node, status.role.as_str())))
+    Ok((
+        (*endpoint).to_owned(),
+        format!("Node {} ({})", status.node, status.role.as_str()),
+    ))
 }
 
 impl Bench<'_> {
@@ -189,14 +216,23 @@ impl Bench<'_> {
 
     /// Runs the ladder of each kind. Dropping the future keeps the finished steps.
     async fn measure(&mut self) -> Result<(), String> {
-        let Settings { rates, rate_min, rate_max, latency_bound, duration, .. } = self.settings;
+        let Settings {
+            rates,
+            rate_min,
+            rate_max,
+            latency_bound,
+            duration,
+            ..
+        } = self.settings;
         let ladder = if rates.is_empty() {
             Ladder::doubling(*rate_min, *rate_max, *latency_bound)
         } else {
             Ladder::of(rates.iter().copied(), *latency_bound)
         };
         let mut load = OpenLoop::new(*duration);
-        load.in_flight_max = load.in_flight_max.min(IN_FLIGHT_BYTES_MAX / self.padding.len().max(1));
+        load.in_flight_max = load
+            .in_flight_max
+            .min(IN_FLIGHT_BYTES_MAX / self.padding.len().max(1));
         for (position, kind) in self.kinds.clone().into_iter().enumerate() {
             while let Some(rate) = ladder.next_rate(&self.report.series[position]) {
                 // Opens the connections, and waits for the backlog of an overloaded step.
@@ -207,7 +243,10 @@ impl Bench<'_> {
                     next = (next + 1) % self.connections.len();
                     kind.send(self.connections[next].clone(), self.padding.clone())
                 };
-                let step = load.run(rate, request).await.map_err(|error| error.to_string())?;
+                let step = load
+                    .run(rate, request)
+                    .await
+                    .map_err(|error| error.to_string())?;
                 self.print_text(&self.report.row(kind.name(), &step))?;
                 self.report.series[position].steps.push(step);
                 self.write_plot()?;
@@ -217,7 +256,9 @@ impl Bench<'_> {
     }
 
     fn write_plot(&self) -> Result<(), String> {
-        let Some(file) = &self.settings.plot else { return Ok(()) };
+        let Some(file) = &self.settings.plot else {
+            return Ok(());
+        };
         quorate_load::plot(std::slice::from_ref(&self.report))
             .and_then(|svg| std::fs::write(file, svg))
             .map_err(|error| format!("the plot cannot be written to {}: {error}", file.display()))
@@ -228,7 +269,12 @@ impl Bench<'_> {
         if self.is_json {
             return Ok(());
         }
-        print(&text.lines().map(|line| printable(line) + "\n").collect::<String>())
+        print(
+            &text
+                .lines()
+                .map(|line| printable(line) + "\n")
+                .collect::<String>(),
+        )
     }
 
     fn to_json(&self, endpoint: &str, is_complete: bool) -> serde_json::Value {
@@ -248,7 +294,11 @@ impl Bench<'_> {
 }
 
 /// Sends one request on each connection. The error is `None` after a timeout.
-async fn probe(kind: Kind, connections: &[Arc<AdminClient>], padding: &Bytes) -> Result<(), Option<Error>> {
+async fn probe(
+    kind: Kind,
+    connections: &[Arc<AdminClient>],
+    padding: &Bytes,
+) -> Result<(), Option<Error>> {
     let requests = connections.iter().map(async |connection| {
         let send = || kind.send(connection.clone(), padding.clone());
         // The backlog of an overloaded step can make a request time out, or close its connection.
@@ -259,10 +309,23 @@ async fn probe(kind: Kind, connections: &[Arc<AdminClient>], padding: &Bytes) ->
         }
         send().await
     });
-    timeout(PROBE_TIMEOUT, try_join_all(requests)).await.map_err(|_| None)?.map(drop).map_err(Some)
+    timeout(PROBE_TIMEOUT, try_join_all(requests))
+        .await
+        .map_err(|_| None)?
+        .map(drop)
+        .map_err(Some)
 }
 
 fn probe_failure(kind: Kind, error: Option<Error>) -> String {
-    let timeout = || format!("no response in {} s; check `quorate status`", PROBE_TIMEOUT.as_secs());
-    format!("{} cannot be measured: {}", kind.name(), error.map_or_else(timeout, |error| error.to_string()))
+    let timeout = || {
+        format!(
+            "no response in {} s; check `quorate status`",
+            PROBE_TIMEOUT.as_secs()
+        )
+    };
+    format!(
+        "{} cannot be measured: {}",
+        kind.name(),
+        error.map_or_else(timeout, |error| error.to_string())
+    )
 }

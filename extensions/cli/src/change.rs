@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use indicatif::{ProgressBar, ProgressStyle};
-use program::address;
 use program::Explain;
+use program::address;
 use quorate::admin::{AdminClient, Membership};
 use quorate::health::Contact;
 use quorate::runtime::Role;
@@ -69,43 +69,73 @@ pub(crate) enum Change {
 }
 
 /// Executes `change`, and prints the result.
-pub(crate) async fn execute(admin: &AdminClient, change: &Change, options: &Options) -> Result<(), Failure> {
+pub(crate) async fn execute(
+    admin: &AdminClient,
+    change: &Change,
+    options: &Options,
+) -> Result<(), Failure> {
     let done = match change {
-        Change::Add { id, address, learner } => {
-            admin.add_learner(*id, address).await.map_err(Failure::of_change)?;
+        Change::Add {
+            id,
+            address,
+            learner,
+        } => {
+            admin
+                .add_learner(*id, address)
+                .await
+                .map_err(Failure::of_change)?;
             if *learner {
                 format!("Node {id} is a learner.")
             } else {
                 let promoted = with_catch_up_progress(admin, *id, admin.promote(*id)).await;
                 if let Err(error) = promoted {
-                    return Err(Failure::after_change(not_promoted(admin, *id, &error, options).await));
+                    return Err(Failure::after_change(
+                        not_promoted(admin, *id, &error, options).await,
+                    ));
                 }
                 format!("Node {id} is a voter.")
             }
         }
         Change::Promote { id } => {
-            with_catch_up_progress(admin, *id, admin.promote(*id)).await.map_err(Failure::of_change)?;
+            with_catch_up_progress(admin, *id, admin.promote(*id))
+                .await
+                .map_err(Failure::of_change)?;
             format!("Node {id} has a vote.")
         }
         Change::Remove { id, force } => {
             let members = admin.members().await.map_err(|error| {
-                error.explain().with_context("nothing was changed, because the members cannot be read")
+                error
+                    .explain()
+                    .with_context("nothing was changed, because the members cannot be read")
             })?;
             let warning = removal_warning(&members, *id, *force, &unfit_nodes(admin).await);
             confirm(warning.as_deref(), options)?;
-            let removed = if *force { admin.force_remove(*id).await } else { admin.remove(*id).await };
+            let removed = if *force {
+                admin.force_remove(*id).await
+            } else {
+                admin.remove(*id).await
+            };
             removed.map_err(Failure::of_change)?;
             // The node's host may run other groups, so it must not be shut down.
-            let advice =
-                if options.group.is_some() { "Remove its replica from its host." } else { "Shut it down." };
+            let advice = if options.group.is_some() {
+                "Remove its replica from its host."
+            } else {
+                "Shut it down."
+            };
             format!("Node {id} is no longer a member. {advice}")
         }
         Change::Address { id, address } => {
-            admin.set_address(*id, address).await.map_err(Failure::of_change)?;
+            admin
+                .set_address(*id, address)
+                .await
+                .map_err(Failure::of_change)?;
             format!("The members reach node {id} at {}.", printable(address))
         }
         Change::Transfer { id } => {
-            admin.transfer_leadership(*id).await.map_err(Failure::of_change)?;
+            admin
+                .transfer_leadership(*id)
+                .await
+                .map_err(Failure::of_change)?;
             let leader = match id {
                 Some(id) => Some(*id),
                 None => current_leader(admin).await,
@@ -126,11 +156,22 @@ pub(crate) async fn execute(admin: &AdminClient, change: &Change, options: &Opti
 
 /// Explains that `add` has added a learner, but has not promoted the learner.
 async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &Options) -> String {
-    let vote = if error.may_have_happened() { "may have" } else { "has" };
+    let vote = if error.may_have_happened() {
+        "may have"
+    } else {
+        "has"
+    };
     let cause = error.explain().cause;
-    let problems = admin.health().await.map(|health| health.problems).unwrap_or_default();
-    let causes: Vec<String> =
-        problems.iter().filter(|it| it.node == Some(id)).map(|it| format!("{it}\n")).collect();
+    let problems = admin
+        .health()
+        .await
+        .map(|health| health.problems)
+        .unwrap_or_default();
+    let causes: Vec<String> = problems
+        .iter()
+        .filter(|it| it.node == Some(id))
+        .map(|it| format!("{it}\n"))
+        .collect();
     let (causes, program) = (causes.concat(), options.program());
     format!(
         "node {id} is a learner, and {vote} no vote: {cause}\n{causes}Once that is fixed, run `{program} promote {id}`. To undo the \
@@ -141,33 +182,68 @@ async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &
 /// Returns the leader, after a read that only the current leader can serve.
 async fn current_leader(admin: &AdminClient) -> Option<NodeId> {
     admin.members().await.ok()?;
-    let statuses = admin.statuses().await.into_iter().filter_map(|(_, status)| status.ok());
-    statuses.max_by_key(|status| (status.generation, status.leader.is_some()))?.leader
+    let statuses = admin
+        .statuses()
+        .await
+        .into_iter()
+        .filter_map(|(_, status)| status.ok());
+    statuses
+        .max_by_key(|status| (status.generation, status.leader.is_some()))?
+        .leader
 }
 
 /// Returns the voters that could not take over. With an earlier release, returns the nodes that the leader cannot reach.
 async fn unfit_nodes(admin: &AdminClient) -> Vec<NodeId> {
     if let Ok(health) = admin.health().await
-        && health.members.iter().all(|member| !matches!(member.contact, Contact::Connected { .. }))
+        && health
+            .members
+            .iter()
+            .all(|member| !matches!(member.contact, Contact::Connected { .. }))
     {
         let fit = health.fit_voters();
-        return health.members.iter().map(|member| member.node).filter(|node| !fit.contains(node)).collect();
+        return health
+            .members
+            .iter()
+            .map(|member| member.node)
+            .filter(|node| !fit.contains(node))
+            .collect();
     }
     let statuses = admin.statuses().await;
-    let leader = statuses.iter().filter_map(|(_, status)| status.as_ref().ok());
-    let leader = leader.filter(|status| status.role == Role::Leader).max_by_key(|status| status.generation);
+    let leader = statuses
+        .iter()
+        .filter_map(|(_, status)| status.as_ref().ok());
+    let leader = leader
+        .filter(|status| status.role == Role::Leader)
+        .max_by_key(|status| status.generation);
     let peers = leader.iter().flat_map(|status| &status.connections);
-    peers.filter(|peer| peer.reach == ConnectionState::Closed).map(|peer| peer.peer).collect()
+    peers
+        .filter(|peer| peer.reach == ConnectionState::Closed)
+        .map(|peer| peer.peer)
+        .collect()
 }
 
 /// Returns a warning to confirm if the removal is forced, or if afterwards another failure would make the cluster unavailable.
-fn removal_warning(members: &Membership, id: NodeId, forced: bool, unfit_nodes: &[NodeId]) -> Option<String> {
-    let remaining: Vec<&NodeId> = members.voters().iter().filter(|voter| **voter != id).collect();
+fn removal_warning(
+    members: &Membership,
+    id: NodeId,
+    forced: bool,
+    unfit_nodes: &[NodeId],
+) -> Option<String> {
+    let remaining: Vec<&NodeId> = members
+        .voters()
+        .iter()
+        .filter(|voter| **voter != id)
+        .collect();
     if !members.is_voter(id) || remaining.is_empty() {
         return None; // the cluster refuses to remove its last voter
     }
-    let (count, reachable) =
-        (remaining.len(), remaining.iter().filter(|voter| !unfit_nodes.contains(voter)).count());
+    let (count, reachable) = (
+        remaining.len(),
+        remaining
+            .iter()
+            .filter(|voter| !unfit_nodes.contains(voter))
+            .count(),
+    );
     if forced {
         return Some(format!(
             "Until a majority of the {count} remaining voters responds, the cluster will serve nothing."
@@ -200,7 +276,9 @@ async fn with_catch_up_progress(
             tokio::time::sleep(PROGRESS_INTERVAL).await;
             for (_, status) in admin.statuses().await {
                 let Ok(status) = status else { continue };
-                let Some(peer) = status.peers.iter().find(|peer| peer.peer == id) else { continue };
+                let Some(peer) = status.peers.iter().find(|peer| peer.peer == id) else {
+                    continue;
+                };
                 bar.set_length(status.last.0);
                 bar.set_position(peer.matched.0);
                 let behind = status.last.0.saturating_sub(peer.matched.0);
@@ -227,9 +305,18 @@ mod tests {
             let down: Vec<NodeId> = down.iter().copied().map(NodeId).collect();
             removal_warning(&members(count), NodeId(1), forced, &down).is_some()
         };
-        assert_eq!([1, 2, 3, 4, 5].map(|count| asks(count, false, &[])), [false, true, true, false, false]);
-        assert_eq!([4, 5, 6].map(|count| asks(count, false, &[2])), [true, true, false]);
-        assert_eq!([1, 2, 3].map(|count| asks(count, true, &[])), [false, true, true]);
+        assert_eq!(
+            [1, 2, 3, 4, 5].map(|count| asks(count, false, &[])),
+            [false, true, true, false, false]
+        );
+        assert_eq!(
+            [4, 5, 6].map(|count| asks(count, false, &[2])),
+            [true, true, false]
+        );
+        assert_eq!(
+            [1, 2, 3].map(|count| asks(count, true, &[])),
+            [false, true, true]
+        );
         let learner = Membership::new([1, 2, 3].map(NodeId), [], [NodeId(4)]).unwrap();
         assert_eq!(removal_warning(&learner, NodeId(4), true, &[]), None);
     }

@@ -93,11 +93,27 @@ mod tests {
         let parsed = CommandLine::try_parse_from(address).unwrap().command;
         assert_eq!(
             parsed,
-            Command::Change(Change::Address { id: NodeId(3), address: "10.0.0.3:7000".to_owned() })
+            Command::Change(Change::Address {
+                id: NodeId(3),
+                address: "10.0.0.3:7000".to_owned()
+            })
         );
-        let parsed = CommandLine::try_parse_from(["quorate", "remove", "3"]).unwrap().command;
-        assert_eq!(parsed, Command::Change(Change::Remove { id: NodeId(3), force: false }));
-        let refused = CommandLine::try_parse_from(["quorate", "remove", "node-3"]).unwrap_err().to_string();
-        assert!(refused.contains("a node's ID is a number from 1 on"), "{refused}");
+        let parsed = CommandLine::try_parse_from(["quorate", "remove", "3"])
+            .unwrap()
+            .command;
+        assert_eq!(
+            parsed,
+            Command::Change(Change::Remove {
+                id: NodeId(3),
+                force: false
+            })
+        );
+        let refused = CommandLine::try_parse_from(["quorate", "remove", "node-3"])
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refused.contains("a node's ID is a number from 1 on"),
+            "{refused}"
+        );
     }
 }

@@ -41,11 +41,17 @@ impl Comparison {
         connect: impl Fn(&[&str]) -> AdminClient,
     ) -> Result<Self, quorate::Error> {
         let client = |addresses: Vec<&str>| connect(&addresses).in_group(group);
-        let members = client(addresses.values().map(String::as_str).collect()).members().await?;
-        let (asked, silent): (Vec<_>, Vec<_>) = members.members().partition(|it| addresses.contains_key(it));
+        let members = client(addresses.values().map(String::as_str).collect())
+            .members()
+            .await?;
+        let (asked, silent): (Vec<_>, Vec<_>) =
+            members.members().partition(|it| addresses.contains_key(it));
         let cause = "it does not respond, belongs to another cluster, or its client address is unknown; see `quorate status`, or name it with --endpoint";
         let mut comparison = Self {
-            missing: silent.into_iter().map(|node| (node, cause.to_owned())).collect(),
+            missing: silent
+                .into_iter()
+                .map(|node| (node, cause.to_owned()))
+                .collect(),
             ..Self::default()
         };
         let admin = client(asked.iter().map(|node| addresses[node].as_str()).collect());
@@ -53,7 +59,11 @@ impl Comparison {
             match digest {
                 Ok(digest) => {
                     comparison.index = Some(digest.index);
-                    comparison.by_digest.entry(digest.digest).or_default().push(digest.node);
+                    comparison
+                        .by_digest
+                        .entry(digest.digest)
+                        .or_default()
+                        .push(digest.node);
                 }
                 Err(error) => {
                     comparison.missing.insert(node, without_outcome(&error));
@@ -74,7 +84,12 @@ impl Comparison {
     /// Returns the members that differ from most other members. Without such a majority, these are all compared members.
     fn differing(&self) -> BTreeSet<NodeId> {
         let compared: usize = self.by_digest.values().map(Vec::len).sum();
-        self.by_digest.values().filter(|nodes| 2 * nodes.len() <= compared).flatten().copied().collect()
+        self.by_digest
+            .values()
+            .filter(|nodes| 2 * nodes.len() <= compared)
+            .flatten()
+            .copied()
+            .collect()
     }
 
     fn lines(&self) -> Vec<String> {
@@ -83,8 +98,14 @@ impl Comparison {
         classes.sort_by_key(|nodes| (std::cmp::Reverse(nodes.len()), nodes.first()));
         let verdict = match &classes[..] {
             [] => None,
-            [only] if only.len() == 1 => Some(format!("Only {} has a digest at entry {entry}.", named(only))),
-            [all] => Some(format!("The states of {} are equal at entry {entry}.", named(all))),
+            [only] if only.len() == 1 => Some(format!(
+                "Only {} has a digest at entry {entry}.",
+                named(only)
+            )),
+            [all] => Some(format!(
+                "The states of {} are equal at entry {entry}.",
+                named(all)
+            )),
             [most, others @ ..] => {
                 let others: Vec<String> = others.iter().map(|nodes| named(nodes)).collect();
                 let others = others.join(", and on ");
@@ -94,17 +115,27 @@ impl Comparison {
                 ))
             }
         };
-        let missing =
-            self.missing.iter().map(|(node, cause)| format!("Node {node} was not compared: {cause}"));
-        let error = self.error.iter().map(|cause| format!("No replica was compared: {cause}"));
+        let missing = self
+            .missing
+            .iter()
+            .map(|(node, cause)| format!("Node {node} was not compared: {cause}"));
+        let error = self
+            .error
+            .iter()
+            .map(|cause| format!("No replica was compared: {cause}"));
         verdict.into_iter().chain(missing).chain(error).collect()
     }
 
     fn json(&self, group: GroupId) -> Value {
         let digests = self.by_digest.iter().flat_map(|(digest, nodes)| {
-            nodes.iter().map(move |node| (node.to_string(), format!("{digest:032x}")))
+            nodes
+                .iter()
+                .map(move |node| (node.to_string(), format!("{digest:032x}")))
         });
-        let missing = self.missing.iter().map(|(node, cause)| (node.to_string(), cause));
+        let missing = self
+            .missing
+            .iter()
+            .map(|(node, cause)| (node.to_string(), cause));
         json!({
             "group": group.0,
             "index": self.index.map(|index| index.0),
@@ -127,7 +158,10 @@ pub(crate) async fn run(
     if options.group.is_some_and(|group| group != 0) {
         // The other groups of a host do not know the client addresses of their members.
         let in_group_zero = |endpoints: &[&str]| options.admin(endpoints, credentials).in_group(0);
-        for (node, address) in ClusterSurvey::ask_nodes(endpoints, in_group_zero).await.addresses() {
+        for (node, address) in ClusterSurvey::ask_nodes(endpoints, in_group_zero)
+            .await
+            .addresses()
+        {
             addresses.entry(node).or_insert(address);
         }
     }
@@ -142,25 +176,41 @@ pub(crate) async fn run(
     let names_groups = options.group.is_some() || groups.len() > 1;
     let (mut has_diverged, mut is_complete) = (false, true);
     for (group, addresses) in groups {
-        let comparison = Comparison::run(group, &addresses, connect).await.unwrap_or_else(|error| {
-            Comparison { error: Some(without_outcome(&error)), ..Comparison::default() }
-        });
+        let comparison = Comparison::run(group, &addresses, connect)
+            .await
+            .unwrap_or_else(|error| Comparison {
+                error: Some(without_outcome(&error)),
+                ..Comparison::default()
+            });
         has_diverged |= comparison.has_diverged();
         is_complete &= comparison.is_complete();
         if options.json {
             print(&format!("{}\n", comparison.json(group)))?;
             continue;
         }
-        let prefix = if names_groups { format!("Group {group}: ") } else { String::new() };
-        comparison.lines().iter().try_for_each(|line| print(&format!("{prefix}{}\n", printable(line))))?;
+        let prefix = if names_groups {
+            format!("Group {group}: ")
+        } else {
+            String::new()
+        };
+        comparison
+            .lines()
+            .iter()
+            .try_for_each(|line| print(&format!("{prefix}{}\n", printable(line))))?;
     }
     if has_diverged && !options.json {
-        print(if survey.is_partitioned == Some(true) { REMEDY_FOR_PARTITIONS } else { REMEDY })?;
+        print(if survey.is_partitioned == Some(true) {
+            REMEDY_FOR_PARTITIONS
+        } else {
+            REMEDY
+        })?;
     }
     if !has_diverged && !is_complete {
         return Err("the comparison is incomplete".to_owned());
     }
-    unlisted.filter(|_| !has_diverged).map_or(Ok(!has_diverged), Err)
+    unlisted
+        .filter(|_| !has_diverged)
+        .map_or(Ok(!has_diverged), Err)
 }
 
 /// Returns each group with the addresses of the hosts that have a log of that group. Also returns an error if a host has not listed its groups.
@@ -175,8 +225,14 @@ async fn served_groups(
             unlisted = Some(format!("node {node} has not listed its groups: {error}"));
             Vec::new()
         });
-        for status in list.iter().filter(|it| it.role.is_some() || !is_log_of_recovered_map(it.group)) {
-            groups.entry(status.group).or_default().insert(*node, address.clone());
+        for status in list
+            .iter()
+            .filter(|it| it.role.is_some() || !is_log_of_recovered_map(it.group))
+        {
+            groups
+                .entry(status.group)
+                .or_default()
+                .insert(*node, address.clone());
         }
     }
     (groups, unlisted)
@@ -184,7 +240,11 @@ async fn served_groups(
 
 fn named(nodes: &[NodeId]) -> String {
     let ids: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-    format!("node{} {}", if ids.len() == 1 { "" } else { "s" }, ids.join(", "))
+    format!(
+        "node{} {}",
+        if ids.len() == 1 { "" } else { "s" },
+        ids.join(", ")
+    )
 }
 
 #[cfg(test)]
@@ -192,13 +252,27 @@ mod tests {
     use super::*;
 
     fn comparison(classes: &[&[u64]]) -> Comparison {
-        let by_digest = (0..).zip(classes.iter().map(|nodes| nodes.iter().copied().map(NodeId).collect()));
-        Comparison { index: Some(Index(7)), by_digest: by_digest.collect(), ..Comparison::default() }
+        let by_digest = (0..).zip(
+            classes
+                .iter()
+                .map(|nodes| nodes.iter().copied().map(NodeId).collect()),
+        );
+        Comparison {
+            index: Some(Index(7)),
+            by_digest: by_digest.collect(),
+            ..Comparison::default()
+        }
     }
 
     #[test]
     fn differing_names_minority_or_all() {
-        let differing = |classes| comparison(classes).differing().iter().map(|it| it.0).collect::<Vec<_>>();
+        let differing = |classes| {
+            comparison(classes)
+                .differing()
+                .iter()
+                .map(|it| it.0)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(differing(&[&[1, 2, 3]]), [0; 0]);
         assert_eq!(differing(&[&[2], &[1, 3]]), [2]);
         assert_eq!(differing(&[&[1, 2], &[3, 4]]), [1, 2, 3, 4]);

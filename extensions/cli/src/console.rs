@@ -15,14 +15,25 @@ pub(crate) fn print(text: &str) -> Result<(), String> {
 
 /// Asks for confirmation on the terminal if there is a `warning` and `--yes` is absent.
 pub(crate) fn confirm(warning: Option<&str>, options: &Options) -> Result<(), String> {
-    let Some(warning) = warning.filter(|_| !options.yes) else { return Ok(()) };
+    let Some(warning) = warning.filter(|_| !options.yes) else {
+        return Ok(());
+    };
     if !io::stdin().is_terminal() {
-        return Err(format!("{warning} Nothing was changed; add --yes to do it."));
+        return Err(format!(
+            "{warning} Nothing was changed; add --yes to do it."
+        ));
     }
     eprint!("{warning} Continue? [y/N] ");
     let _ = io::stderr().flush();
     let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer).map_err(|error| error.to_string())?;
+    io::stdin()
+        .lock()
+        .read_line(&mut answer)
+        .map_err(|error| error.to_string())?;
     let agrees = ["y", "yes"].contains(&answer.trim().to_lowercase().as_str());
-    if agrees { Ok(()) } else { Err("nothing was changed".to_owned()) }
+    if agrees {
+        Ok(())
+    } else {
+        Err("nothing was changed".to_owned())
+    }
 }

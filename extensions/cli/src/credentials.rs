@@ -31,7 +31,8 @@ impl Credentials {
     pub(crate) fn read(&self) -> Result<ClientCredentials, Explanation> {
         let mut credentials = ClientCredentials::default();
         if let Some(file) = &self.secret_file {
-            credentials = credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
+            credentials =
+                credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
         }
         if let Some(tls) = self.tls()? {
             credentials = credentials.tls(tls);
@@ -44,17 +45,23 @@ impl Credentials {
         let Some(authority) = &self.tls_ca else {
             return match (&self.tls_cert, &self.tls_key, &self.tls_server_name) {
                 (None, None, None) => Ok(None),
-                _ => Err(Explanation::new("TLS needs the certificate of the nodes' authority")
-                    .with_remedy("give it with --tls-ca")),
+                _ => Err(
+                    Explanation::new("TLS needs the certificate of the nodes' authority")
+                        .with_remedy("give it with --tls-ca"),
+                ),
             };
         };
         let mut tls = ClientTls::from_file(authority).map_err(to_message)?;
         tls = match (&self.tls_cert, &self.tls_key) {
-            (Some(certificate), Some(key)) => tls.certificate(certificate, key).map_err(to_message)?,
+            (Some(certificate), Some(key)) => {
+                tls.certificate(certificate, key).map_err(to_message)?
+            }
             (None, None) => tls,
             _ => {
-                return Err(Explanation::new("a certificate and its key belong together")
-                    .with_remedy("give --tls-cert and --tls-key"));
+                return Err(
+                    Explanation::new("a certificate and its key belong together")
+                        .with_remedy("give --tls-cert and --tls-key"),
+                );
             }
         };
         match &self.tls_server_name {

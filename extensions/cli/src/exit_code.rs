@@ -9,5 +9,9 @@ const PROBLEM: u8 = 3;
 
 /// Returns the exit code of a command that has checked the cluster, such as `status --check`.
 pub(crate) fn of_check(has_passed: bool) -> ExitCode {
-    if has_passed { ExitCode::SUCCESS } else { ExitCode::from(PROBLEM) }
+    if has_passed {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(PROBLEM)
+    }
 }

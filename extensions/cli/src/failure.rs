@@ -21,19 +21,28 @@ pub(crate) struct Failure {
 impl Failure {
     /// Creates a failure that occurred after all or part of a change was applied.
     pub(crate) fn after_change(error: impl Into<Explanation>) -> Self {
-        Self { explanation: error.into(), may_have_happened: true }
+        Self {
+            explanation: error.into(),
+            may_have_happened: true,
+        }
     }
 
     /// Converts the error of a change request.
     pub(crate) fn of_change(error: Error) -> Self {
-        Self { explanation: error.explain(), may_have_happened: error.may_have_happened() }
+        Self {
+            explanation: error.explain(),
+            may_have_happened: error.may_have_happened(),
+        }
     }
 
     /// Prints the failure to standard error, as a single line of JSON or as text.
     pub(crate) fn report(&self, is_json: bool) {
         if is_json {
             let text = self.explanation.to_string();
-            eprintln!("{}", json!({ "error": text, "may_have_happened": self.may_have_happened }));
+            eprintln!(
+                "{}",
+                json!({ "error": text, "may_have_happened": self.may_have_happened })
+            );
             return;
         }
         // The outcome and the remedy follow the last line of the cause.
@@ -50,7 +59,10 @@ impl Failure {
 /// Converts the message of a failure that occurred before any change.
 impl From<Explanation> for Failure {
     fn from(explanation: Explanation) -> Self {
-        Self { explanation, may_have_happened: false }
+        Self {
+            explanation,
+            may_have_happened: false,
+        }
     }
 }
 

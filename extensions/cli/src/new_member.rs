@@ -61,8 +61,10 @@ impl NewMemberOptions {
         );
         check_initial_member(&member, "--id")?;
         // The restore or the recovery judges an existing log, which an interrupted attempt may have left.
-        if let Some(into) =
-            self.into.as_ref().filter(|into| StoppedLog::locate(into).as_deref() != Some(directory))
+        if let Some(into) = self
+            .into
+            .as_ref()
+            .filter(|into| StoppedLog::locate(into).as_deref() != Some(directory))
         {
             check_empty(into)?;
         }
@@ -74,19 +76,31 @@ impl NewMemberOptions {
 pub(crate) fn check_no_group(options: &Options) -> Result<(), Explanation> {
     match options.group {
         None | Some(0) => Ok(()),
-        Some(_) => Err(Explanation::new("this command bootstraps a new cluster, not a group of a host")
-            .with_remedy("leave out --group")),
+        Some(_) => Err(Explanation::new(
+            "this command bootstraps a new cluster, not a group of a host",
+        )
+        .with_remedy("leave out --group")),
     }
 }
 
 fn list(ids: &[NodeId]) -> String {
-    ids.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",")
+    ids.iter()
+        .map(NodeId::to_string)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// Returns the text that reports a new member with the entries up to `last`, and says how to go on. `state` is its state directory.
-pub(crate) fn done_text(member: &NewMember, engine: EngineKind, last: u64, state: Option<&Path>) -> String {
+pub(crate) fn done_text(
+    member: &NewMember,
+    engine: EngineKind,
+    last: u64,
+    state: Option<&Path>,
+) -> String {
     let (name, directory) = (&member.cluster.name, member.directory.display());
-    let state = state.map(|state| format!(", the state directory {}", state.display())).unwrap_or_default();
+    let state = state
+        .map(|state| format!(", the state directory {}", state.display()))
+        .unwrap_or_default();
     let start = format!(
         "give the service the cluster name {name}, the node ID {}, the initial members {}, the engine {}{state} and the log directory \
          {directory}.",

@@ -52,8 +52,11 @@ pub(crate) struct Options {
 impl Options {
     /// Returns the endpoints. Fails if there is no endpoint.
     pub(crate) fn endpoints(&self) -> Result<Vec<&str>, program::Explanation> {
-        let endpoints =
-            self.endpoints.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty());
+        let endpoints = self
+            .endpoints
+            .iter()
+            .map(|endpoint| endpoint.trim())
+            .filter(|endpoint| !endpoint.is_empty());
         let endpoints: Vec<&str> = endpoints.collect();
         if endpoints.is_empty() {
             return Err(program::Explanation::new("no node is given")
@@ -64,18 +67,26 @@ impl Options {
 
     /// Returns a client for the selected group on `endpoints`.
     pub(crate) fn admin(&self, endpoints: &[&str], credentials: &ClientCredentials) -> AdminClient {
-        AdminClient::with_credentials(self.cluster.clone(), endpoints.iter().copied(), credentials.clone())
-            .in_group(self.group.unwrap_or(0))
+        AdminClient::with_credentials(
+            self.cluster.clone(),
+            endpoints.iter().copied(),
+            credentials.clone(),
+        )
+        .in_group(self.group.unwrap_or(0))
     }
 
     /// Returns the start of a command line that addresses the same group.
     pub(crate) fn program(&self) -> String {
-        self.group.map_or_else(|| "quorate".to_owned(), |group| format!("quorate --group {group}"))
+        self.group.map_or_else(
+            || "quorate".to_owned(),
+            |group| format!("quorate --group {group}"),
+        )
     }
 
     /// Prefixes `text` with the group, if `--group` was given.
     pub(crate) fn text_in_group(&self, text: &str) -> String {
-        self.group.map_or_else(|| text.to_owned(), |group| format!("Group {group}: {text}"))
+        self.group
+            .map_or_else(|| text.to_owned(), |group| format!("Group {group}: {text}"))
     }
 
     /// Adds the field `group` to a JSON object, if `--group` was given.

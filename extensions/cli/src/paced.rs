@@ -26,7 +26,9 @@ mod tests {
     async fn store_across_several_syncs_writes_all_bytes() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let bytes = b"no power of two".repeat(super::SYNC_BYTES as usize / 7);
-        super::store(&bytes[..], file.reopen().unwrap().into()).await.unwrap();
+        super::store(&bytes[..], file.reopen().unwrap().into())
+            .await
+            .unwrap();
         assert!(std::fs::read(file).unwrap() == bytes);
     }
 }

@@ -45,15 +45,25 @@ pub(crate) struct Settings {
 /// Prints what the survivor holds and what may be lost. Creates the new member's directory if the operator has accepted the loss.
 pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Failure> {
     new_member::check_no_group(options)?;
-    let survivor = Survivor::open(&settings.directory).await.map_err(|error| describe_error(&error))?;
+    let survivor = Survivor::open(&settings.directory)
+        .await
+        .map_err(|error| describe_error(&error))?;
     if !options.cluster.is_empty() {
         check_survivor_cluster(&survivor, &options.cluster)?;
     }
     let (mut json, description) = (describe(&survivor), printable_lines(&survivor.to_string()));
     let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
-        let remedy = if is_of_etcd(&survivor) { ETCD_REMEDY.to_owned() } else { acceptance_flags(&survivor) };
+        let remedy = if is_of_etcd(&survivor) {
+            ETCD_REMEDY.to_owned()
+        } else {
+            acceptance_flags(&survivor)
+        };
         let text = format!("{description}{}\n", nothing_done(&remedy));
-        return Ok(print(&if options.json { format!("{json}\n") } else { text })?);
+        return Ok(print(&if options.json {
+            format!("{json}\n")
+        } else {
+            text
+        })?);
     };
     if is_of_etcd(&survivor) {
         let directory = survivor.directory().display();
@@ -62,14 +72,23 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     }
     let (log, state) = settings.layout(&survivor, into)?;
     let (engine, last) = (survivor.engine(), survivor.log().last().0);
-    let member = settings.new.member(&log, survivor.node(), engine, survivor.log().membership())?;
+    let member = settings
+        .new
+        .member(&log, survivor.node(), engine, survivor.log().membership())?;
     let database = state.as_ref().map(|(from, to)| DatabaseCopy::new(from, to));
-    let recovered = survivor.unsafe_bootstrap_deferred(&member, accepted, database.as_ref()).await;
+    let recovered = survivor
+        .unsafe_bootstrap_deferred(&member, accepted, database.as_ref())
+        .await;
     recovered.map_err(Explanation::from)?;
     let state = state.as_ref().map(|(_, to)| to.as_path());
     json["new"] = new_member::done_json(&member, engine, state);
     let text = description + &new_member::done_text(&member, engine, last, state);
-    print(&if options.json { format!("{json}\n") } else { text }).map_err(Failure::after_change)
+    print(&if options.json {
+        format!("{json}\n")
+    } else {
+        text
+    })
+    .map_err(Failure::after_change)
 }
 
 /// The survivor's and the new member's directory of a state on disk.
@@ -82,14 +101,19 @@ impl Settings {
         survivor: &Survivor,
         into: &Path,
     ) -> Result<(PathBuf, Option<StateDirectories>), Explanation> {
-        let subdirectory =
-            survivor.directory().file_name().filter(|_| survivor.directory() != self.directory);
+        let subdirectory = survivor
+            .directory()
+            .file_name()
+            .filter(|_| survivor.directory() != self.directory);
         let log = subdirectory.map_or_else(|| into.to_owned(), |name| into.join(name));
         let usual = (self.directory.join(STATE), into.join(STATE));
         let usual = DatabaseCopy::holds_database(&usual.0).then_some(usual);
         let state = self.state.clone().zip(self.state_into.clone()).or(usual);
         if state.is_none() && survivor.log().needs_database() {
-            let cause = format!("{} holds only the log of a state on disk", survivor.directory().display());
+            let cause = format!(
+                "{} holds only the log of a state on disk",
+                survivor.directory().display()
+            );
             return Err(Explanation::new(cause).with_remedy(
                 "name the directory that contains both log and state, or the state directories with --state \
                  and --state-into",
@@ -119,7 +143,8 @@ fn describe_error(error: &OfflineError) -> Explanation {
 
 /// Returns whether the survivor is a member of `quorate-etcd`, whose directory holds more than the log.
 fn is_of_etcd(survivor: &Survivor) -> bool {
-    survivor.directory().ends_with("log") && survivor.directory().with_file_name(ETCD_ORIGIN).exists()
+    survivor.directory().ends_with("log")
+        && survivor.directory().with_file_name(ETCD_ORIGIN).exists()
 }
 
 fn describe(survivor: &Survivor) -> Value {

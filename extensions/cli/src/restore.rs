@@ -33,7 +33,11 @@ fn engine(name: &str) -> Result<EngineKind, String> {
 }
 
 fn engine_names() -> String {
-    ENGINES.iter().map(|engine| engine.name.0).collect::<Vec<_>>().join(", ")
+    ENGINES
+        .iter()
+        .map(|engine| engine.name.0)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// Creates the log of the new member in the directory `into`.
@@ -50,11 +54,16 @@ pub(crate) async fn into_directory(
         source.check_cluster(&options.cluster)?;
     }
     let described = source.info();
-    let engine = settings.engine.or_else(|| offline::engine_named(&described.engine)).ok_or_else(|| {
-        Explanation::new(format!("the backup names the engine {}", described.engine))
-            .with_remedy(format!("choose one of {} with --engine", engine_names()))
-    })?;
-    let member = settings.new.member(into, NodeId(1), engine, &described.membership)?;
+    let engine = settings
+        .engine
+        .or_else(|| offline::engine_named(&described.engine))
+        .ok_or_else(|| {
+            Explanation::new(format!("the backup names the engine {}", described.engine))
+                .with_remedy(format!("choose one of {} with --engine", engine_names()))
+        })?;
+    let member = settings
+        .new
+        .member(into, NodeId(1), engine, &described.membership)?;
     let info = source.restore_unchecked(engine, &member).await?;
     let text = if options.json {
         let mut json = backup::json(&info, file);

@@ -14,7 +14,8 @@ use crate::failure::Failure;
 use crate::options::Options;
 use crate::survey::ClusterSurvey;
 use crate::{
-    backup, bench, change, compare, exit_code, groups, members, partitions, recover, restore, status, wait,
+    backup, bench, change, compare, exit_code, groups, members, partitions, recover, restore,
+    status, wait,
 };
 
 /// Refresh interval of `watch`.
@@ -29,13 +30,24 @@ pub async fn parse_and_run(words: Vec<OsString>) -> ExitCode {
     match program::command_line::try_parse(CommandLine::command(), words) {
         Ok(command_line) => run(&command_line).await,
         Err(error) if error.use_stderr() && is_json => {
-            Failure::from(error.to_string().trim_start_matches("error: ").trim_end().to_owned()).report(true);
+            Failure::from(
+                error
+                    .to_string()
+                    .trim_start_matches("error: ")
+                    .trim_end()
+                    .to_owned(),
+            )
+            .report(true);
             ExitCode::from(exit_code::USAGE)
         }
         Err(error) => {
             // The exit code is the same if the reader has closed the pipe.
             let _ = error.print();
-            if error.use_stderr() { ExitCode::from(exit_code::USAGE) } else { ExitCode::SUCCESS }
+            if error.use_stderr() {
+                ExitCode::from(exit_code::USAGE)
+            } else {
+                ExitCode::SUCCESS
+            }
         }
     }
 }
@@ -66,10 +78,17 @@ async fn execute(command: &Command, options: &Options) -> Result<ExitCode, Failu
     match command {
         Command::Completions { shell } => {
             let mut completions = Vec::new();
-            clap_complete::generate(*shell, &mut CommandLine::command(), "quorate", &mut completions);
+            clap_complete::generate(
+                *shell,
+                &mut CommandLine::command(),
+                "quorate",
+                &mut completions,
+            );
             print(&String::from_utf8_lossy(&completions))?;
         }
-        Command::Backup { file, check: true, .. } => backup::check(file, options).await?,
+        Command::Backup {
+            file, check: true, ..
+        } => backup::check(file, options).await?,
         Command::Partitions(settings) => return partitions::run(settings, options).await,
         Command::Recover(settings) => recover::run(settings, options).await?,
         Command::Restore(settings) => match &settings.new.into {
@@ -89,8 +108,10 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
     let admin = client(&endpoints);
     match command {
         Command::Status { check } => {
-            let is_healthy =
-                status::show(&ClusterSurvey::run(&endpoints, options, &credentials).await, options)?;
+            let is_healthy = status::show(
+                &ClusterSurvey::run(&endpoints, options, &credentials).await,
+                options,
+            )?;
             return Ok(exit_code::of_check(is_healthy || !check));
         }
         Command::Watch => loop {
@@ -117,22 +138,37 @@ async fn execute_on_cluster(command: &Command, options: &Options) -> Result<Exit
         Command::Snapshot => {
             let upto = admin.take_snapshot().await.map_err(Failure::of_change)?;
             print(&if options.json {
-                format!("{}\n", options.json_in_group(json!({ "snapshot_index": upto.0 })))
+                format!(
+                    "{}\n",
+                    options.json_in_group(json!({ "snapshot_index": upto.0 }))
+                )
             } else {
-                options.text_in_group(&format!("The snapshot covers everything up to entry {upto}.\n"))
+                options.text_in_group(&format!(
+                    "The snapshot covers everything up to entry {upto}.\n"
+                ))
             })
             .map_err(Failure::after_change)?;
         }
-        Command::Backup { file, overwrite, local, .. } => {
+        Command::Backup {
+            file,
+            overwrite,
+            local,
+            ..
+        } => {
             backup::write(&admin, file, *overwrite, *local, options).await?;
         }
         Command::Restore(_) if options.group.is_some_and(|group| group != 0) => {
-            return Err("a restore bootstraps a new cluster, not a group of a host; leave out --group"
-                .to_owned()
-                .into());
+            return Err(
+                "a restore bootstraps a new cluster, not a group of a host; leave out --group"
+                    .to_owned()
+                    .into(),
+            );
         }
         Command::Restore(settings) => {
-            let nodes: Vec<_> = endpoints.iter().map(|endpoint| (*endpoint, client(&[*endpoint]))).collect();
+            let nodes: Vec<_> = endpoints
+                .iter()
+                .map(|endpoint| (*endpoint, client(&[*endpoint])))
+                .collect();
             backup::restore(&nodes, &settings.file, options).await?;
         }
         Command::Change(change) => change::execute(&admin, change, options).await?,
@@ -156,7 +192,12 @@ mod tests {
     #[tokio::test]
     async fn subcommand_of_another_program_returns_exit_code() {
         let empty = tempfile::tempdir().unwrap();
-        let words = ["service", "admin", "recover", empty.path().to_str().unwrap()];
+        let words = [
+            "service",
+            "admin",
+            "recover",
+            empty.path().to_str().unwrap(),
+        ];
         let Service::Admin(command_line) = Service::try_parse_from(words).unwrap();
         assert_eq!(run(&command_line).await, ExitCode::FAILURE);
     }

@@ -39,7 +39,9 @@ pub(crate) fn show(survey: &ClusterSurvey, options: &Options) -> Result<bool, St
         if !errors.is_empty() {
             text.push('\n');
         }
-        errors.iter().for_each(|line| text.extend([printable(line).as_str(), "\n"]));
+        errors
+            .iter()
+            .for_each(|line| text.extend([printable(line).as_str(), "\n"]));
         print(&text)?;
     }
     readiness.as_ref().map_err(|reason| match options.group {
@@ -59,7 +61,10 @@ fn to_json(survey: &ClusterSurvey, options: &Options) -> serde_json::Value {
     let config = StatusPageConfig::default().admin_command(Some(options.program()));
     let report = |node: &NodeState| {
         let mut health = node.health.clone();
-        survey.health.iter().for_each(|merged| health.problems.clone_from(&merged.problems));
+        survey
+            .health
+            .iter()
+            .for_each(|merged| health.problems.clone_from(&merged.problems));
         if health.cluster.is_empty() {
             health.cluster.clone_from(&options.cluster);
         }
@@ -68,13 +73,19 @@ fn to_json(survey: &ClusterSurvey, options: &Options) -> serde_json::Value {
         } else {
             Report::from_health
         };
-        new(&health, &node.status, node.readiness.clone(), &config).with_leader_placement(node.placement)
+        new(&health, &node.status, node.readiness.clone(), &config)
+            .with_leader_placement(node.placement)
     };
-    let endpoints = survey.endpoints.iter().map(|(endpoint, state)| match state {
-        Ok(node) => serde_json::json!({ "endpoint": endpoint, "status": report(node) }),
-        Err(error) => serde_json::json!({ "endpoint": endpoint, "error": error.to_string() }),
-    });
-    endpoints.map(|endpoint| options.json_in_group(endpoint)).collect()
+    let endpoints = survey
+        .endpoints
+        .iter()
+        .map(|(endpoint, state)| match state {
+            Ok(node) => serde_json::json!({ "endpoint": endpoint, "status": report(node) }),
+            Err(error) => serde_json::json!({ "endpoint": endpoint, "error": error.to_string() }),
+        });
+    endpoints
+        .map(|endpoint| options.json_in_group(endpoint))
+        .collect()
 }
 
 fn describe(health: &Health, observer: &NodeState, problems: &[Problem]) -> String {
@@ -84,11 +95,19 @@ fn describe(health: &Health, observer: &NodeState, problems: &[Problem]) -> Stri
         count => format!("{count} problems."),
     };
     let status = &observer.status;
-    let mut parts = vec![format!("{} {count}\n", headline(status)), member_table(health, status)];
+    let mut parts = vec![
+        format!("{} {count}\n", headline(status)),
+        member_table(health, status),
+    ];
     parts.extend(problems.iter().map(|problem| {
-        let remedy = |remedy: &Remedy| vec![format!("  {}:", remedy.when), printable(&remedy.command)];
-        let since = age(health, LogTime(problem.since_ms)).map(|age| vec!["  Since:".to_owned(), age]);
-        let rows: Vec<_> = since.into_iter().chain(problem.remedies.iter().map(remedy)).collect();
+        let remedy =
+            |remedy: &Remedy| vec![format!("  {}:", remedy.when), printable(&remedy.command)];
+        let since =
+            age(health, LogTime(problem.since_ms)).map(|age| vec!["  Since:".to_owned(), age]);
+        let rows: Vec<_> = since
+            .into_iter()
+            .chain(problem.remedies.iter().map(remedy))
+            .collect();
         format!("{}\n{}", printable(&problem.text), table(&rows, 2))
     }));
     parts.push(summary(health));
@@ -106,20 +125,34 @@ fn age(health: &Health, time: LogTime) -> Option<String> {
 
 /// Formats the cluster's name, its ID and the failures that it tolerates.
 fn summary(health: &Health) -> String {
-    let name = (!health.cluster.is_empty()).then(|| format!("Cluster name {}", printable(&health.cluster)));
+    let name = (!health.cluster.is_empty())
+        .then(|| format!("Cluster name {}", printable(&health.cluster)));
     let id = health.cluster_id.map(|id| format!("Cluster ID {id}"));
     let tolerated = format!(
         "Failures tolerated: {}",
-        health.failures_tolerated().map_or_else(|| "-".to_owned(), |it| it.to_string())
+        health
+            .failures_tolerated()
+            .map_or_else(|| "-".to_owned(), |it| it.to_string())
     );
-    name.into_iter().chain(id).chain([tolerated]).map(|line| line + "\n").collect()
+    name.into_iter()
+        .chain(id)
+        .chain([tolerated])
+        .map(|line| line + "\n")
+        .collect()
 }
 
 /// Formats the observer's newest warnings. They do not count as problems, because a node keeps them after their cause is gone.
 fn warnings(health: &Health) -> Option<String> {
     let earlier = health.warnings.len().saturating_sub(WARNINGS_MAX);
-    let more = if earlier > 0 { format!(" ({earlier} more with --json)") } else { String::new() };
-    let mut text = format!("Past warnings of node {}, the newest last{more}:\n", health.observer);
+    let more = if earlier > 0 {
+        format!(" ({earlier} more with --json)")
+    } else {
+        String::new()
+    };
+    let mut text = format!(
+        "Past warnings of node {}, the newest last{more}:\n",
+        health.observer
+    );
     for (time, warning) in &health.warnings[earlier..] {
         let age = age(health, *time).map_or_else(String::new, |age| format!(" ({age})"));
         text.extend(["  ", &printable(warning), &age, "\n"]);
@@ -131,7 +164,10 @@ fn headline(status: &Status) -> String {
     let term = status.generation.round;
     match status.leader {
         _ if status.role == Role::Peer => {
-            format!("The cluster has no leader, as {} needs none.", status.engine)
+            format!(
+                "The cluster has no leader, as {} needs none.",
+                status.engine
+            )
         }
         Some(leader) => format!("Node {leader} leads in term {term}."),
         None => format!("There is no leader in term {term}."),
@@ -139,10 +175,25 @@ fn headline(status: &Status) -> String {
 }
 
 fn member_table(health: &Health, status: &Status) -> String {
-    let heading = ["NODE", "ADDRESS", "ROLE", "ZONE", "VERSION", "LOG UP TO", "BEHIND", "DATA", "FREE"];
+    let heading = [
+        "NODE",
+        "ADDRESS",
+        "ROLE",
+        "ZONE",
+        "VERSION",
+        "LOG UP TO",
+        "BEHIND",
+        "DATA",
+        "FREE",
+    ];
     let row = |checked: &MemberHealth| {
         let member = Member::with_health(checked.node, status, health);
-        let has = |kind| health.problems.iter().any(|it| it.kind == kind && it.node == Some(checked.node));
+        let has = |kind| {
+            health
+                .problems
+                .iter()
+                .any(|it| it.kind == kind && it.node == Some(checked.node))
+        };
         let role = match checked.contact {
             _ if has(ProblemKind::Stopped) => "stopped",
             Contact::Silent if has(ProblemKind::MemberUnreachable) => "unreachable",
@@ -160,15 +211,25 @@ fn member_table(health: &Health, status: &Status) -> String {
             member.zone,
             version,
             member.matched_index.map(number),
-            member.lag_entries.filter(|_| role != Role::Leader.as_str()).map(number),
+            member
+                .lag_entries
+                .filter(|_| role != Role::Leader.as_str())
+                .map(number),
             member.data_bytes.map(byte_size),
             member.free_bytes.map(byte_size),
         ];
-        cells.map(|cell| cell.map_or_else(|| "-".to_owned(), |cell| printable(&cell))).to_vec()
+        cells
+            .map(|cell| cell.map_or_else(|| "-".to_owned(), |cell| printable(&cell)))
+            .to_vec()
     };
-    let members = health.members.iter().filter(|member| status.membership.contains(member.node));
-    let mut rows: Vec<_> =
-        [heading.map(str::to_owned).to_vec()].into_iter().chain(members.map(row)).collect();
+    let members = health
+        .members
+        .iter()
+        .filter(|member| status.membership.contains(member.node));
+    let mut rows: Vec<_> = [heading.map(str::to_owned).to_vec()]
+        .into_iter()
+        .chain(members.map(row))
+        .collect();
     let has_zones = health.members.iter().any(|member| member.zone.is_some());
     if !has_zones {
         rows.iter_mut().for_each(|row| drop(row.remove(3)));
@@ -182,8 +243,15 @@ pub(crate) fn membership_table(members: &Membership) -> String {
     let row = |id| {
         let address = members.address(id).filter(|address| !address.is_empty());
         let votes = if members.is_voter(id) { "yes" } else { "no" };
-        vec![format!("{id}"), address.map_or("-".to_owned(), printable), votes.to_owned()]
+        vec![
+            format!("{id}"),
+            address.map_or("-".to_owned(), printable),
+            votes.to_owned(),
+        ]
     };
-    let rows: Vec<_> = [heading].into_iter().chain(members.members().map(row)).collect();
+    let rows: Vec<_> = [heading]
+        .into_iter()
+        .chain(members.members().map(row))
+        .collect();
     table(&rows, 3)
 }

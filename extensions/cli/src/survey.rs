@@ -49,34 +49,64 @@ pub(crate) struct ClusterSurvey {
 
 impl ClusterSurvey {
     /// Surveys the group that `options` name, on `endpoints`.
-    pub(crate) async fn run(endpoints: &[&str], options: &Options, credentials: &ClientCredentials) -> Self {
-        let mut survey = Self::ask_nodes(endpoints, |endpoints| options.admin(endpoints, credentials)).await;
-        if options.group.is_none_or(|group| group == 0 || group >= Map::FIRST_GROUP.0) {
+    pub(crate) async fn run(
+        endpoints: &[&str],
+        options: &Options,
+        credentials: &ClientCredentials,
+    ) -> Self {
+        let mut survey =
+            Self::ask_nodes(endpoints, |endpoints| options.admin(endpoints, credentials)).await;
+        if options
+            .group
+            .is_none_or(|group| group == 0 || group >= Map::FIRST_GROUP.0)
+        {
             // A release without health checks reports no version, and does not list its extensions.
             let is_current = |node: &NodeState| {
-                node.health.member(node.status.node).and_then(|it| it.report()?.version.as_ref()).is_some()
+                node.health
+                    .member(node.status.node)
+                    .and_then(|it| it.report()?.version.as_ref())
+                    .is_some()
             };
-            let asked = survey.endpoints.iter().filter(|(_, state)| state.as_ref().is_ok_and(is_current));
+            let asked = survey
+                .endpoints
+                .iter()
+                .filter(|(_, state)| state.as_ref().is_ok_and(is_current));
             let asked: Vec<&String> = asked.map(|(endpoint, _)| endpoint).collect();
             if !asked.is_empty() {
                 let admin = PartitionsAdmin::remote(&options.cluster, asked, credentials.clone());
-                survey.is_partitioned =
-                    timeout(MEMBER_TIMEOUT, admin.is_partitioned()).await.ok().and_then(Result::ok);
+                survey.is_partitioned = timeout(MEMBER_TIMEOUT, admin.is_partitioned())
+                    .await
+                    .ok()
+                    .and_then(Result::ok);
             }
         }
         survey
     }
 
     /// Asks `endpoints`, and then the members that they do not reach. `connect` returns a client for an address.
-    pub(crate) async fn ask_nodes(endpoints: &[&str], connect: impl Fn(&[&str]) -> AdminClient) -> Self {
-        let clients: Vec<AdminClient> = endpoints.iter().map(|endpoint| connect(&[endpoint])).collect();
+    pub(crate) async fn ask_nodes(
+        endpoints: &[&str],
+        connect: impl Fn(&[&str]) -> AdminClient,
+    ) -> Self {
+        let clients: Vec<AdminClient> = endpoints
+            .iter()
+            .map(|endpoint| connect(&[endpoint]))
+            .collect();
         let statuses = join_all(clients.iter().map(status)).await;
-        let committed = statuses.iter().flatten().map(|status| status.commit).max().unwrap_or_default();
+        let committed = statuses
+            .iter()
+            .flatten()
+            .map(|status| status.commit)
+            .max()
+            .unwrap_or_default();
         let states = clients.iter().zip(statuses).map(async |(client, first)| {
             first?;
             query(client, committed).await
         });
-        let endpoints = endpoints.iter().map(|endpoint| (*endpoint).to_owned()).zip(join_all(states).await);
+        let endpoints = endpoints
+            .iter()
+            .map(|endpoint| (*endpoint).to_owned())
+            .zip(join_all(states).await);
         let mut survey = Self {
             endpoints: endpoints.collect(),
             found: Vec::new(),
@@ -86,19 +116,30 @@ impl ClusterSurvey {
         let mut asked = BTreeSet::new();
         loop {
             survey.health = Health::merge(survey.nodes().map(|node| node.health.clone()));
-            let Some(health) = &survey.health else { return survey };
-            let silent = health.members.iter().filter(|member| member.report().is_none());
-            let mut addresses: Vec<(NodeId, &str)> =
-                silent.filter_map(|it| Some((it.node, client_address(it)?))).collect();
+            let Some(health) = &survey.health else {
+                return survey;
+            };
+            let silent = health
+                .members
+                .iter()
+                .filter(|member| member.report().is_none());
+            let mut addresses: Vec<(NodeId, &str)> = silent
+                .filter_map(|it| Some((it.node, client_address(it)?)))
+                .collect();
             addresses.retain(|(node, address)| {
                 survey.endpoints.iter().all(|(named, _)| named != address) && asked.insert(*node)
             });
             let states = addresses.into_iter().map(async |(node, address)| {
-                let state =
-                    timeout(MEMBER_TIMEOUT, query(&connect(&[address]), committed)).await.ok()?.ok()?;
+                let state = timeout(MEMBER_TIMEOUT, query(&connect(&[address]), committed))
+                    .await
+                    .ok()?
+                    .ok()?;
                 // Another process may have the address now.
                 (state.status.node == node
-                    && state.health.cluster_id.is_none_or(|id| Some(id) == health.cluster_id))
+                    && state
+                        .health
+                        .cluster_id
+                        .is_none_or(|id| Some(id) == health.cluster_id))
                 .then_some(state)
             });
             let found: Vec<NodeState> = join_all(states).await.into_iter().flatten().collect();
@@ -111,27 +152,42 @@ impl ClusterSurvey {
 
     /// Returns all nodes that responded.
     pub(crate) fn nodes(&self) -> impl Iterator<Item = &NodeState> {
-        self.endpoints.iter().filter_map(|(_, state)| state.as_ref().ok()).chain(&self.found)
+        self.endpoints
+            .iter()
+            .filter_map(|(_, state)| state.as_ref().ok())
+            .chain(&self.found)
     }
 
     /// Returns the known client addresses of the nodes of the observer's cluster. An endpoint has precedence over a reported address.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
-        let Some(health) = &self.health else { return BTreeMap::new() };
+        let Some(health) = &self.health else {
+            return BTreeMap::new();
+        };
         // A process of another cluster may have the address of a member that sends no report.
-        let reporting = health.members.iter().filter(|member| member.report().is_some());
+        let reporting = health
+            .members
+            .iter()
+            .filter(|member| member.report().is_some());
         let reported = reporting.filter_map(|member| Some((member.node, client_address(member)?)));
         let named = self.endpoints.iter().filter_map(|(address, state)| {
-            let own = state.as_ref().ok().filter(|it| it.health.cluster_id == health.cluster_id)?;
+            let own = state
+                .as_ref()
+                .ok()
+                .filter(|it| it.health.cluster_id == health.cluster_id)?;
             Some((own.status.node, address.as_str()))
         });
-        reported.chain(named).map(|(node, address)| (node, address.to_owned())).collect()
+        reported
+            .chain(named)
+            .map(|(node, address)| (node, address.to_owned()))
+            .collect()
     }
 
     /// Returns the node whose view [`health`](Self::health) is based on.
     pub(crate) fn observer(&self) -> Option<&NodeState> {
         let health = self.health.as_ref()?;
-        self.nodes()
-            .find(|node| (node.status.node, node.health.cluster_id) == (health.observer, health.cluster_id))
+        self.nodes().find(|node| {
+            (node.status.node, node.health.cluster_id) == (health.observer, health.cluster_id)
+        })
     }
 
     /// Returns the readiness of the observer, or of another node if that node is ready.
@@ -144,9 +200,13 @@ impl ClusterSurvey {
 
     /// Returns a line for each endpoint that did not respond.
     pub(crate) fn errors(&self) -> Vec<String> {
-        let errors =
-            self.endpoints.iter().filter_map(|(endpoint, state)| Some((endpoint, state.as_ref().err()?)));
-        errors.map(|(endpoint, error)| endpoint_error(endpoint, error)).collect()
+        let errors = self
+            .endpoints
+            .iter()
+            .filter_map(|(endpoint, state)| Some((endpoint, state.as_ref().err()?)));
+        errors
+            .map(|(endpoint, error)| endpoint_error(endpoint, error))
+            .collect()
     }
 }
 
@@ -154,7 +214,11 @@ impl ClusterSurvey {
 pub(crate) fn endpoint_error(endpoint: &str, error: &Error) -> String {
     let text = without_outcome(error);
     // The message of an unreachable member names the address already.
-    if error.is_unreachable() { text } else { format!("{endpoint}: {text}") }
+    if error.is_unreachable() {
+        text
+    } else {
+        format!("{endpoint}: {text}")
+    }
 }
 
 /// Formats the error of a request that changes nothing, so that its outcome does not matter.
@@ -166,15 +230,25 @@ pub(crate) fn without_outcome(error: &Error) -> String {
 fn client_address(member: &MemberHealth) -> Option<&str> {
     let is_loopback = |address: &str| {
         address.starts_with("localhost:")
-            || address.parse::<SocketAddr>().is_ok_and(|it| it.ip().is_loopback())
+            || address
+                .parse::<SocketAddr>()
+                .is_ok_and(|it| it.ip().is_loopback())
     };
     let address = member.client_address.as_deref()?;
     (!is_loopback(address) || member.address.as_deref().is_none_or(is_loopback)).then_some(address)
 }
 
 async fn status(client: &AdminClient) -> Result<Status, Error> {
-    let missing = || Err(Error::Refused { reason: "the node returned no status".to_owned() });
-    client.statuses().await.pop().map_or_else(missing, |(_, status)| status)
+    let missing = || {
+        Err(Error::Refused {
+            reason: "the node returned no status".to_owned(),
+        })
+    };
+    client
+        .statuses()
+        .await
+        .pop()
+        .map_or_else(missing, |(_, status)| status)
 }
 
 async fn query(client: &AdminClient, committed: Index) -> Result<NodeState, Error> {
@@ -184,32 +258,57 @@ async fn query(client: &AdminClient, committed: Index) -> Result<NodeState, Erro
         Err(_) => health_from_statuses(client, committed).await?,
     };
     let status = status(client).await?;
-    let (mut placements, readiness) = join(client.leader_placements(), readiness(client, &status)).await;
-    let placement = placements.pop().and_then(|(_, placement)| placement.ok().flatten());
-    Ok(NodeState { status, health, placement, readiness })
+    let (mut placements, readiness) =
+        join(client.leader_placements(), readiness(client, &status)).await;
+    let placement = placements
+        .pop()
+        .and_then(|(_, placement)| placement.ok().flatten());
+    Ok(NodeState {
+        status,
+        health,
+        placement,
+        readiness,
+    })
 }
 
 async fn readiness(client: &AdminClient, status: &Status) -> Result<Duration, String> {
-    let stopped = status.stopped.as_ref().map(|cause| format!("the node has stopped: {cause}"));
+    let stopped = status
+        .stopped
+        .as_ref()
+        .map(|cause| format!("the node has stopped: {cause}"));
     if let Some(cause) = stopped.or_else(|| status.why_no_leader()) {
         return Err(cause);
     }
     let start = Instant::now();
     match timeout(READ_TIMEOUT, client.members()).await {
-        Ok(read) => read.map(|_| start.elapsed()).map_err(|error| error.to_string()),
+        Ok(read) => read
+            .map(|_| start.elapsed())
+            .map_err(|error| error.to_string()),
         Err(_) => Err(format!("a read takes longer than {READ_TIMEOUT:?}")),
     }
 }
 
 /// Returns the health of a node whose release has no health checks.
 async fn health_from_statuses(client: &AdminClient, committed: Index) -> Result<Health, Error> {
-    let cluster_id = client.cluster_ids().await.pop().and_then(|(_, id)| id.ok().flatten());
+    let cluster_id = client
+        .cluster_ids()
+        .await
+        .pop()
+        .and_then(|(_, id)| id.ok().flatten());
     let deadline = Instant::now() + CATCH_UP_TIMEOUT;
     loop {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let mut health =
-            Health::from_status(&status(client).await?, committed, LogTime(now.as_millis() as u64));
-        let lags = health.members.iter().any(|member| member.lag_entries + member.unapplied_entries > 0);
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        let mut health = Health::from_status(
+            &status(client).await?,
+            committed,
+            LogTime(now.as_millis() as u64),
+        );
+        let lags = health
+            .members
+            .iter()
+            .any(|member| member.lag_entries + member.unapplied_entries > 0);
         if !lags || Instant::now() >= deadline {
             health.cluster_id = cluster_id;
             return Ok(health);
@@ -224,12 +323,18 @@ mod tests {
 
     #[test]
     fn endpoint_error_names_endpoint_once_and_has_no_outcome() {
-        let no_leader = Error::NoLeader { waited: Duration::from_millis(5), removed: None };
+        let no_leader = Error::NoLeader {
+            waited: Duration::from_millis(5),
+            removed: None,
+        };
         assert_eq!(
             endpoint_error("a:1", &no_leader),
             "a:1: no leader could be reached within 5 ms; try again"
         );
         let unreachable = Error::unreachable("a:1", "no such host");
-        assert_eq!(endpoint_error("a:1", &unreachable), "no member answers at a:1: no such host");
+        assert_eq!(
+            endpoint_error("a:1", &unreachable),
+            "no member answers at a:1: no such host"
+        );
     }
 }

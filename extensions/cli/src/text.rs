@@ -3,7 +3,11 @@
 /// Escapes the control characters in untrusted text, so that the terminal does not interpret them.
 pub(crate) fn printable(text: &str) -> String {
     let escape = |letter: char| {
-        if letter.is_control() { letter.escape_default().collect() } else { String::from(letter) }
+        if letter.is_control() {
+            letter.escape_default().collect()
+        } else {
+            String::from(letter)
+        }
     };
     text.chars().map(escape).collect()
 }
@@ -16,21 +20,39 @@ pub(crate) fn printable_lines(text: &str) -> String {
 /// Formats a number with commas as thousands separators.
 pub(crate) fn number(number: u64) -> String {
     let digits = number.to_string();
-    let groups = digits.as_bytes().rchunks(3).rev().map(|group| String::from_utf8_lossy(group).into_owned());
+    let groups = digits
+        .as_bytes()
+        .rchunks(3)
+        .rev()
+        .map(|group| String::from_utf8_lossy(group).into_owned());
     groups.collect::<Vec<_>>().join(",")
 }
 
 /// Formats rows as aligned columns. The columns from index `right` on are right-aligned.
 pub(crate) fn table(rows: &[Vec<String>], right: usize) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width =
-        |column: usize| rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max();
-    let widths: Vec<usize> = (0..columns).map(|column| width(column).unwrap_or(0)).collect();
+    let width = |column: usize| {
+        rows.iter()
+            .filter_map(|row| row.get(column))
+            .map(|cell| cell.chars().count())
+            .max()
+    };
+    let widths: Vec<usize> = (0..columns)
+        .map(|column| width(column).unwrap_or(0))
+        .collect();
     let mut text = String::new();
     for row in rows {
-        let cells = row.iter().zip(&widths).enumerate().map(|(column, (cell, width))| {
-            if column >= right { format!("{cell:>width$}") } else { format!("{cell:<width$}") }
-        });
+        let cells = row
+            .iter()
+            .zip(&widths)
+            .enumerate()
+            .map(|(column, (cell, width))| {
+                if column >= right {
+                    format!("{cell:>width$}")
+                } else {
+                    format!("{cell:<width$}")
+                }
+            });
         text += cells.collect::<Vec<_>>().join("  ").trim_end();
         text.push('\n');
     }
@@ -43,12 +65,18 @@ mod tests {
 
     #[test]
     fn printable_escapes_control_characters() {
-        assert_eq!(printable("a\x1b[2J\u{9b}b\nc ü"), "a\\u{1b}[2J\\u{9b}b\\nc ü");
+        assert_eq!(
+            printable("a\x1b[2J\u{9b}b\nc ü"),
+            "a\\u{1b}[2J\\u{9b}b\\nc ü"
+        );
     }
 
     #[test]
     fn number_has_thousands_separators() {
-        assert_eq!([0, 999, 1_000, 12_345_678].map(number), ["0", "999", "1,000", "12,345,678"]);
+        assert_eq!(
+            [0, 999, 1_000, 12_345_678].map(number),
+            ["0", "999", "1,000", "12,345,678"]
+        );
     }
 
     #[test]

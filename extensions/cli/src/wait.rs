@@ -39,12 +39,17 @@ pub(crate) async fn run(
     options: &Options,
 ) -> Result<(), Explanation> {
     let (start, mut shown, mut report) = (Instant::now(), None, None);
-    let partitions =
-        PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
+    let partitions = PartitionsAdmin::remote(
+        &options.cluster,
+        endpoints.iter().copied(),
+        credentials.clone(),
+    );
     loop {
         let survey = ClusterSurvey::run(endpoints, options, credentials).await;
         let obstacle = match obstacle(&survey, settings.id)? {
-            None if survey.is_partitioned == Some(true) && options.group.is_none_or(|group| group == 0) => {
+            None if survey.is_partitioned == Some(true)
+                && options.group.is_none_or(|group| group == 0) =>
+            {
                 partition_obstacle(&partitions, settings.id, &mut report).await
             }
             obstacle => obstacle,
@@ -53,19 +58,27 @@ pub(crate) async fn run(
         let problems = survey.health.iter().flat_map(|health| &health.problems);
         let reason = describe_problems(&survey)
             .iter()
-            .fold(obstacle, |reason, problem| format!("{reason}\n  {}", printable(problem)));
+            .fold(obstacle, |reason, problem| {
+                format!("{reason}\n  {}", printable(problem))
+            });
         if start.elapsed() >= settings.timeout {
             return Err(format!("timed out: {reason}").into());
         }
-        let kinds = Some(problems.map(|problem| (problem.kind, problem.node)).collect::<Vec<_>>());
+        let kinds = Some(
+            problems
+                .map(|problem| (problem.kind, problem.node))
+                .collect::<Vec<_>>(),
+        );
         if !options.json && shown != kinds {
             eprintln!("Waiting: {reason}");
             shown = kinds;
         }
         sleep(CHECK_INTERVAL).await;
     }
-    let done =
-        settings.id.map_or_else(|| "No problems.".to_owned(), |id| format!("Node {id} can be stopped."));
+    let done = settings.id.map_or_else(
+        || "No problems.".to_owned(),
+        |id| format!("Node {id} can be stopped."),
+    );
     let line = if options.json {
         options.json_in_group(json!({ "done": done })).to_string()
     } else {
@@ -83,7 +96,9 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
         return Ok(Some("the cluster does not serve".to_owned()));
     }
     if survey.is_partitioned.is_none() {
-        return Ok(Some("no endpoint has said whether it serves partitions".to_owned()));
+        return Ok(Some(
+            "no endpoint has said whether it serves partitions".to_owned(),
+        ));
     }
     Ok(match node {
         None => (!health.problems.is_empty()).then(|| "the cluster has problems".to_owned()),
@@ -91,9 +106,9 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
             return Err(Explanation::new(format!("node {node} is not a member"))
                 .with_remedy("`quorate members` lists the members"));
         }
-        Some(node) if has_problem(health, ProblemKind::DataDamaged, Some(node)) => {
-            Some(format!("node {node} may be unable to restart until it has repaired its data"))
-        }
+        Some(node) if has_problem(health, ProblemKind::DataDamaged, Some(node)) => Some(format!(
+            "node {node} may be unable to restart until it has repaired its data"
+        )),
         Some(_) if has_problem(health, ProblemKind::ClusterMismatch, None) => {
             Some("the endpoints belong to different clusters".to_owned())
         }
@@ -104,11 +119,20 @@ fn obstacle(survey: &ClusterSurvey, node: Option<NodeId>) -> Result<Option<Strin
 
 /// Returns a line for each problem. A cause may include a remedy for a single group, which does not apply to partitions.
 fn describe_problems(survey: &ClusterSurvey) -> Vec<String> {
-    let Some(health) = &survey.health else { return Vec::new() };
+    let Some(health) = &survey.health else {
+        return Vec::new();
+    };
     if survey.is_partitioned == Some(true) {
-        Problem::all_of_partitions(health, &Ok(Duration::ZERO)).into_iter().map(|it| it.text).collect()
+        Problem::all_of_partitions(health, &Ok(Duration::ZERO))
+            .into_iter()
+            .map(|it| it.text)
+            .collect()
     } else {
-        health.problems.iter().map(|problem| problem.cause.clone()).collect()
+        health
+            .problems
+            .iter()
+            .map(|problem| problem.cause.clone())
+            .collect()
     }
 }
 
@@ -121,7 +145,11 @@ async fn partition_obstacle(
 ) -> Option<String> {
     let report = match partitions.report().await {
         Ok(report) => report,
-        Err(error) => return Some(printable(&format!("the partitions cannot be checked: {error}"))),
+        Err(error) => {
+            return Some(printable(&format!(
+                "the partitions cannot be checked: {error}"
+            )));
+        }
     };
     let baseline = earlier.as_ref().unwrap_or(&report);
     let obstacle = match host {
@@ -140,5 +168,8 @@ async fn partition_obstacle(
 }
 
 fn has_problem(health: &Health, kind: ProblemKind, node: Option<NodeId>) -> bool {
-    health.problems.iter().any(|problem| problem.kind == kind && problem.node == node)
+    health
+        .problems
+        .iter()
+        .any(|problem| problem.kind == kind && problem.node == node)
 }

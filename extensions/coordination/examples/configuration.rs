@@ -18,7 +18,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // An operator updates the value by compare-and-swap.
     let change = Transaction::new()
-        .when(Condition::unchanged_since("settings/limit", current.mod_revision))
+        .when(Condition::unchanged_since(
+            "settings/limit",
+            current.mod_revision,
+        ))
         .then(Put::new("settings/limit", "200"));
     assert!(a.transaction(change).await?.succeeded);
 

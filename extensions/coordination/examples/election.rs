@@ -5,7 +5,10 @@ use std::error::Error;
 use quorate_coordination::{Coordination, Store};
 
 /// Runs an instance of the service, which works only while it is the leader.
-async fn run(coordination: Coordination, name: &'static str) -> Result<(), quorate_coordination::Error> {
+async fn run(
+    coordination: Coordination,
+    name: &'static str,
+) -> Result<(), quorate_coordination::Error> {
     let leadership = coordination.elect("scheduler", name).await?;
     tokio::select! {
         () = work(name) => leadership.resign().await,
@@ -22,7 +25,11 @@ async fn work(name: &str) {
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let [a, b, c] = quorate::local::cluster(Store::default)?; // three nodes in this process
-    let (a, b, c) = (Coordination::new(a)?, Coordination::new(b)?, Coordination::new(c)?);
+    let (a, b, c) = (
+        Coordination::new(a)?,
+        Coordination::new(b)?,
+        Coordination::new(c)?,
+    );
     let mut leaders = c.observe_leader("scheduler");
     assert!(leaders.next().await?.is_none());
 

@@ -18,7 +18,10 @@ impl Report {
     fn write(&self, token: u64, text: &str) -> Result<(), String> {
         let mut report = self.0.lock().map_err(|error| error.to_string())?;
         if token < report.highest_token {
-            return Err(format!("token {token} is stale, the highest token is {}", report.highest_token));
+            return Err(format!(
+                "token {token} is stale, the highest token is {}",
+                report.highest_token
+            ));
         }
         report.highest_token = token;
         text.clone_into(&mut report.text);
@@ -30,7 +33,11 @@ impl Report {
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let [a, b, _c] = quorate::local::cluster(Store::default)?; // three nodes in this process
-    let (a, b, report) = (Coordination::new(a)?, Coordination::new(b)?, Report::default());
+    let (a, b, report) = (
+        Coordination::new(a)?,
+        Coordination::new(b)?,
+        Report::default(),
+    );
 
     let lock = a.lock("report").await?;
     let stale_token = lock.fencing_token();

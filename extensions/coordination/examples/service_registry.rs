@@ -24,7 +24,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     registration.revoke().await?; // graceful shutdown
     for event in changes.next().await?.events {
-        println!("{:?} is {}", event.now.key, if event.is_delete { "gone" } else { "there" });
+        println!(
+            "{:?} is {}",
+            event.now.key,
+            if event.is_delete { "gone" } else { "there" }
+        );
         assert!(event.is_delete);
     }
     Ok(())

@@ -48,7 +48,10 @@ pub enum Command {
 
 impl Command {
     /// A command that switches leases from log time to monotonic time, without advancing the lease clock.
-    pub const MEASURE: Self = Self::Elapsed { since_ms: 0, waited_ms: 0 };
+    pub const MEASURE: Self = Self::Elapsed {
+        since_ms: 0,
+        waited_ms: 0,
+    };
 }
 
 /// The response to a [`Command`]: its result, or the reason for its rejection.

@@ -49,7 +49,11 @@ pub enum Relation {
 impl Condition {
     /// Creates a condition that compares `property` of each key in `range` by `relation`.
     pub fn new(range: impl Into<KeyRange>, relation: Relation, property: Property) -> Self {
-        Self { range: range.into(), property, relation }
+        Self {
+            range: range.into(),
+            property,
+            relation,
+        }
     }
 
     /// Creates a condition that holds if `range` contains no key.
@@ -64,7 +68,11 @@ impl Condition {
 
     /// Creates a condition that holds if the `mod_revision` of each key in `range` equals `revision`.
     pub fn unchanged_since(range: impl Into<KeyRange>, revision: Revision) -> Self {
-        Self::new(range, Relation::Equal, Property::ModRevision(signed(revision.0)))
+        Self::new(
+            range,
+            Relation::Equal,
+            Property::ModRevision(signed(revision.0)),
+        )
     }
 
     /// Creates a condition that holds if each key in `range` has `value`.
@@ -74,14 +82,20 @@ impl Condition {
 
     /// Evaluates the condition for a single key. `None` is a missing key.
     pub(crate) fn holds_for(&self, pair: Option<&KeyValue>) -> bool {
-        let property_or_zero = |number: fn(&KeyValue) -> u64| pair.map_or(0, |pair| signed(number(pair)));
+        let property_or_zero =
+            |number: fn(&KeyValue) -> u64| pair.map_or(0, |pair| signed(number(pair)));
         let order = match &self.property {
             Property::Version(number) => property_or_zero(|pair| pair.version).cmp(number),
-            Property::CreateRevision(number) => property_or_zero(|pair| pair.create_revision.0).cmp(number),
-            Property::ModRevision(number) => property_or_zero(|pair| pair.mod_revision.0).cmp(number),
-            Property::Lease(number) => {
-                pair.and_then(|pair| pair.lease).map_or(0, |lease| lease.0).cmp(number)
+            Property::CreateRevision(number) => {
+                property_or_zero(|pair| pair.create_revision.0).cmp(number)
             }
+            Property::ModRevision(number) => {
+                property_or_zero(|pair| pair.mod_revision.0).cmp(number)
+            }
+            Property::Lease(number) => pair
+                .and_then(|pair| pair.lease)
+                .map_or(0, |lease| lease.0)
+                .cmp(number),
             Property::Value(value) => match pair {
                 Some(pair) => pair.value.cmp(value),
                 None => return false,
@@ -107,10 +121,21 @@ mod tests {
     #[test]
     fn missing_key_compares_as_zero_and_fails_value_comparisons() {
         let holds = |relation, property| Condition::new("a", relation, property).holds_for(None);
-        assert!(holds(Relation::Equal, Property::Version(0)) && holds(Relation::Equal, Property::Lease(0)));
+        assert!(
+            holds(Relation::Equal, Property::Version(0))
+                && holds(Relation::Equal, Property::Lease(0))
+        );
         assert!(holds(Relation::Less, Property::ModRevision(1)));
-        for relation in [Relation::Equal, Relation::NotEqual, Relation::Greater, Relation::Less] {
-            assert!(!holds(relation, Property::Value(Bytes::new())), "{relation:?}");
+        for relation in [
+            Relation::Equal,
+            Relation::NotEqual,
+            Relation::Greater,
+            Relation::Less,
+        ] {
+            assert!(
+                !holds(relation, Property::Value(Bytes::new())),
+                "{relation:?}"
+            );
         }
     }
 }

@@ -88,15 +88,21 @@ impl Contents {
 
     /// Returns the accounted size of the current keys and the uncompacted history. It does not depend on how much is reclaimed.
     pub(crate) fn size_bytes(&self) -> u64 {
-        let compacted =
-            self.history.oldest().map_or(0, |(oldest, _)| self.compacted.0.saturating_sub(oldest.0));
-        let before = usize::try_from(compacted).ok().and_then(|at| self.events_size_before.get(at));
+        let compacted = self
+            .history
+            .oldest()
+            .map_or(0, |(oldest, _)| self.compacted.0.saturating_sub(oldest.0));
+        let before = usize::try_from(compacted)
+            .ok()
+            .and_then(|at| self.events_size_before.get(at));
         self.keys_size_bytes + before.map_or(0, |before| self.events_size_bytes - before)
     }
 
     /// Returns a hash of the current keys, the revision and the compaction revision.
     pub(crate) const fn digest(&self) -> u64 {
-        self.digest.wrapping_add(self.revision.0).wrapping_add(self.compacted.0 << 32)
+        self.digest
+            .wrapping_add(self.revision.0)
+            .wrapping_add(self.compacted.0 << 32)
     }
 
     /// Returns the current value and metadata of `key`.
@@ -109,8 +115,12 @@ impl Contents {
     /// # Errors
     /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
     pub fn range(&self, query: &RangeQuery) -> Result<RangeAnswer, Refusal> {
-        let Selection { revision, pairs, has_more, count } =
-            self.select(query, u64::MAX)?.unwrap_or_default();
+        let Selection {
+            revision,
+            pairs,
+            has_more,
+            count,
+        } = self.select(query, u64::MAX)?.unwrap_or_default();
         let pairs = pairs.into_iter().map(|pair| {
             let mut pair = Arc::unwrap_or_clone(pair);
             if query.detail == Detail::WithoutValues {
@@ -118,7 +128,12 @@ impl Contents {
             }
             pair
         });
-        Ok(RangeAnswer { revision, pairs: pairs.collect(), has_more, count })
+        Ok(RangeAnswer {
+            revision,
+            pairs: pairs.collect(),
+            has_more,
+            count,
+        })
     }
 
     /// Executes a range query without copying keys or values, for servers. Returns `None` after scanning more than `keys_max` keys. The
@@ -128,20 +143,37 @@ impl Contents {
     /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
     pub fn select(&self, query: &RangeQuery, keys_max: u64) -> Result<Option<Selection>, Refusal> {
         self.check_readable(query.revision)?;
-        let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        // In key order, `limit` pairs suffice, plus 1 to detect `has_more`.
-        let collect_max = if query.order.is_none() { limit.saturating_add(1) } else { usize::MAX };
-        let (mut scanned, mut count, mut pairs) = (0, 0, Vec::new());
-        let visited = self.visit_while(&query.range, query.revision.unwrap_or(self.revision), |pair| {
-            scanned += 1;
-            if let Some(pair) = pair {
-                count += 1;
-                if query.detail != Detail::Count && pairs.len() < collect_max && query.includes(pair) {
-                    pairs.push(pair.clone());
-                }
-            }
-            if scanned > keys_max { Break(()) } else { Continue(()) }
+        let limit = query.limit.map_or(usize::MAX, |limit| {
+            usize::try_from(limit).unwrap_or(usize::MAX)
         });
+        // In key order, `limit` pairs suffice, plus 1 to detect `has_more`.
+        let collect_max = if query.order.is_none() {
+            limit.saturating_add(1)
+        } else {
+            usize::MAX
+        };
+        let (mut scanned, mut count, mut pairs) = (0, 0, Vec::new());
+        let visited = self.visit_while(
+            &query.range,
+            query.revision.unwrap_or(self.revision),
+            |pair| {
+                scanned += 1;
+                if let Some(pair) = pair {
+                    count += 1;
+                    if query.detail != Detail::Count
+                        && pairs.len() < collect_max
+                        && query.includes(pair)
+                    {
+                        pairs.push(pair.clone());
+                    }
+                }
+                if scanned > keys_max {
+                    Break(())
+                } else {
+                    Continue(())
+                }
+            },
+        );
         if visited.is_break() {
             return Ok(None);
         }
@@ -150,7 +182,12 @@ impl Contents {
         }
         let has_more = pairs.len() > limit;
         pairs.truncate(limit);
-        Ok(Some(Selection { revision: self.revision, pairs, has_more, count }))
+        Ok(Some(Selection {
+            revision: self.revision,
+            pairs,
+            has_more,
+            count,
+        }))
     }
 
     /// Returns the first page of a range query, and whether more keys follow. The page ends once it reaches `bytes_max` or the query's limit.
@@ -160,23 +197,35 @@ impl Contents {
     ///
     /// # Errors
     /// [`Refusal::Compacted`] or [`Refusal::Future`] if the requested revision cannot be read.
-    pub fn page(&self, query: &RangeQuery, bytes_max: usize) -> Result<(Vec<KeyValue>, bool), Refusal> {
+    pub fn page(
+        &self,
+        query: &RangeQuery,
+        bytes_max: usize,
+    ) -> Result<(Vec<KeyValue>, bool), Refusal> {
         self.check_readable(query.revision)?;
-        let limit = query.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        let (mut found, mut bytes) = (Vec::new(), 0);
-        let more = self.visit_while(&query.range, query.revision.unwrap_or(self.revision), |pair| {
-            let Some(pair) = pair.filter(|pair| query.includes(pair)) else { return Continue(()) };
-            if found.len() >= limit || bytes >= bytes_max {
-                return Break(());
-            }
-            let mut pair = (**pair).clone();
-            if query.detail != Detail::Full {
-                pair.value = Bytes::new();
-            }
-            bytes += pair.key.len() + pair.value.len();
-            found.push(pair);
-            Continue(())
+        let limit = query.limit.map_or(usize::MAX, |limit| {
+            usize::try_from(limit).unwrap_or(usize::MAX)
         });
+        let (mut found, mut bytes) = (Vec::new(), 0);
+        let more = self.visit_while(
+            &query.range,
+            query.revision.unwrap_or(self.revision),
+            |pair| {
+                let Some(pair) = pair.filter(|pair| query.includes(pair)) else {
+                    return Continue(());
+                };
+                if found.len() >= limit || bytes >= bytes_max {
+                    return Break(());
+                }
+                let mut pair = (**pair).clone();
+                if query.detail != Detail::Full {
+                    pair.value = Bytes::new();
+                }
+                bytes += pair.key.len() + pair.value.len();
+                found.push(pair);
+                Continue(())
+            },
+        );
         Ok((found, more.is_break()))
     }
 
@@ -187,22 +236,33 @@ impl Contents {
     pub fn digest_at(&self, revision: Revision) -> Result<u64, Refusal> {
         self.check_readable(Some(revision))?;
         let mut digest = 0_u64;
-        self.visit(&KeyRange::all(), revision, |pair| digest = digest.wrapping_add(pair.digest()));
+        self.visit(&KeyRange::all(), revision, |pair| {
+            digest = digest.wrapping_add(pair.digest())
+        });
         Ok(digest)
     }
 
     pub(crate) fn check_readable(&self, asked: Option<Revision>) -> Result<(), Refusal> {
         match asked {
-            Some(asked) if asked > self.revision => Err(Refusal::Future { asked, newest: self.revision }),
-            Some(asked) if asked < self.compacted => {
-                Err(Refusal::Compacted { asked, compacted: self.compacted })
-            }
+            Some(asked) if asked > self.revision => Err(Refusal::Future {
+                asked,
+                newest: self.revision,
+            }),
+            Some(asked) if asked < self.compacted => Err(Refusal::Compacted {
+                asked,
+                compacted: self.compacted,
+            }),
             _ => Ok(()),
         }
     }
 
     /// Calls `each` for every key of `range` at `revision`, in key order.
-    pub(crate) fn visit(&self, range: &KeyRange, revision: Revision, mut each: impl FnMut(&Arc<KeyValue>)) {
+    pub(crate) fn visit(
+        &self,
+        range: &KeyRange,
+        revision: Revision,
+        mut each: impl FnMut(&Arc<KeyValue>),
+    ) {
         let _ = self.visit_while(range, revision, |pair| {
             pair.into_iter().for_each(&mut each);
             Continue(())
@@ -219,7 +279,11 @@ impl Contents {
         if range.is_empty() {
             return Continue(());
         }
-        let mut live = self.keys.range::<_, [u8]>(range.bounds()).map(|(_, pair)| pair).peekable();
+        let mut live = self
+            .keys
+            .range::<_, [u8]>(range.bounds())
+            .map(|(_, pair)| pair)
+            .peekable();
         if revision >= self.revision {
             return live.try_for_each(|pair| each(Some(pair)));
         }
@@ -242,7 +306,11 @@ impl Contents {
     }
 
     /// Returns the first key of `range`, starting at `from`, that has an entry in `replaced`.
-    fn changed_from(&self, from: std::ops::Bound<(Bytes, Revision)>, range: &KeyRange) -> Option<Bytes> {
+    fn changed_from(
+        &self,
+        from: std::ops::Bound<(Bytes, Revision)>,
+        range: &KeyRange,
+    ) -> Option<Bytes> {
         let ((key, _), _) = self.replaced.range((from, Unbounded)).next()?;
         let is_within = match &range.end {
             End::Start => *key == range.start,
@@ -265,7 +333,10 @@ impl Contents {
     }
 
     /// Returns the events of each revision from `first` on, in the order of execution.
-    pub(crate) fn changes_from(&self, first: Revision) -> impl Iterator<Item = (Revision, &Arc<[Event]>)> {
+    pub(crate) fn changes_from(
+        &self,
+        first: Revision,
+    ) -> impl Iterator<Item = (Revision, &Arc<[Event]>)> {
         self.history.since(first.max(self.compacted))
     }
 
@@ -291,27 +362,56 @@ impl Contents {
         let mod_revision = self.revision.next();
         let Some(current) = self.keys.get_mut(key) else {
             let ((value, lease), key) = (content(None), key.clone());
-            let now = KeyValue { key, value, create_revision: mod_revision, mod_revision, version: 1, lease };
+            let now = KeyValue {
+                key,
+                value,
+                create_revision: mod_revision,
+                mod_revision,
+                version: 1,
+                lease,
+            };
             let now = Arc::new(now);
             self.insert_verbatim(now.clone());
-            return Event { now, before: None, is_delete: false };
+            return Event {
+                now,
+                before: None,
+                is_delete: false,
+            };
         };
         // All versions share the key's buffer, so a search among them hits the CPU cache.
         let ((value, lease), key) = (content(Some(current)), current.key.clone());
-        let now =
-            Arc::new(KeyValue { key, value, mod_revision, version: current.version + 1, lease, ..**current });
+        let now = Arc::new(KeyValue {
+            key,
+            value,
+            mod_revision,
+            version: current.version + 1,
+            lease,
+            ..**current
+        });
         let before = std::mem::replace(current, now.clone());
         self.add_to_totals(&now);
         self.remove_from_totals(&before);
-        Event { now, before: Some(before), is_delete: false }
+        Event {
+            now,
+            before: Some(before),
+            is_delete: false,
+        }
     }
 
     pub(crate) fn delete(&mut self, key: &[u8]) -> Option<Event> {
         let before = self.keys.remove(key)?;
         self.remove_from_totals(&before);
         let mod_revision = self.revision.next();
-        let now = Arc::new(KeyValue { key: before.key.clone(), mod_revision, ..KeyValue::default() });
-        Some(Event { now, before: Some(before), is_delete: true })
+        let now = Arc::new(KeyValue {
+            key: before.key.clone(),
+            mod_revision,
+            ..KeyValue::default()
+        });
+        Some(Event {
+            now,
+            before: Some(before),
+            is_delete: true,
+        })
     }
 
     /// Records `events` as the next revision. Does nothing if `events` is empty.
@@ -324,7 +424,8 @@ impl Contents {
         // In reverse, so that the first event of a key wins: only that event has the value from before the revision.
         for event in events.iter().rev() {
             if let Some(before) = &event.before {
-                self.replaced.insert((before.key.clone(), self.revision), before.clone());
+                self.replaced
+                    .insert((before.key.clone(), self.revision), before.clone());
             }
             self.history_bytes += event.bytes_before();
             self.events_size_bytes += event.size_bytes();
@@ -336,7 +437,10 @@ impl Contents {
     pub(crate) fn compact(&mut self, revision: Revision) -> Result<(), Refusal> {
         self.check_readable(Some(revision))?;
         if revision == self.compacted {
-            return Err(Refusal::Compacted { asked: revision, compacted: self.compacted });
+            return Err(Refusal::Compacted {
+                asked: revision,
+                compacted: self.compacted,
+            });
         }
         self.compacted = revision;
         Ok(())

@@ -68,12 +68,20 @@ impl Coordination {
     pub fn new<D>(node: Node<Store, D>) -> Result<Self, Error> {
         let runtime = Handle::try_current().map_err(|_| Error::NoRuntime)?;
         let node = node.of_any_engine();
-        let (clocks, history) =
-            (keep_time(node.clone()), compact_periodically(node.clone(), HISTORY_RETENTION));
+        let (clocks, history) = (
+            keep_time(node.clone()),
+            compact_periodically(node.clone(), HISTORY_RETENTION),
+        );
         let background_task = join(clocks, history).map(drop);
         let background_task =
             runtime.spawn(node.supervise("the timer of leases and compaction", background_task));
-        Ok(Self { shared: Arc::new(Shared { node, runtime, background_task }) })
+        Ok(Self {
+            shared: Arc::new(Shared {
+                node,
+                runtime,
+                background_task,
+            }),
+        })
     }
 
     /// Returns the underlying node.
@@ -84,7 +92,10 @@ impl Coordination {
     /// Reads a key, linearizably.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, Error> {
         let key = key.into();
-        let found = self.node().read(move |store| store.contents().get(&key).cloned()).await?;
+        let found = self
+            .node()
+            .read(move |store| store.contents().get(&key).cloned())
+            .await?;
         Ok(found.map(Arc::unwrap_or_clone))
     }
 
@@ -95,13 +106,22 @@ impl Coordination {
     }
 
     /// Puts a key without a lease, and returns the revision of the change. Use [`Lease::put`] to attach a lease.
-    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Revision, Error> {
-        Ok(self.transaction(Transaction::new().then(Put::new(key, value))).await?.revision)
+    pub async fn put(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<Revision, Error> {
+        Ok(self
+            .transaction(Transaction::new().then(Put::new(key, value)))
+            .await?
+            .revision)
     }
 
     /// Deletes the keys in `range`, and returns their number.
     pub async fn delete(&self, range: impl Into<KeyRange>) -> Result<u64, Error> {
-        let response = self.transaction(Transaction::new().then(Delete::new(range))).await?;
+        let response = self
+            .transaction(Transaction::new().then(Delete::new(range)))
+            .await?;
         match response.answers.first() {
             Some(OperationAnswer::Delete { count, .. }) => Ok(*count),
             _ => Err(Error::unexpected_response()),
@@ -127,8 +147,10 @@ impl Coordination {
     ) -> Result<Subscription, Error> {
         let range = range.into();
         // A linearizable read makes a restarted member catch up first.
-        let (watches, newest) =
-            self.node().read(|store| (store.watches(), store.contents().revision())).await?;
+        let (watches, newest) = self
+            .node()
+            .read(|store| (store.watches(), store.contents().revision()))
+            .await?;
         let watch = watches.watch(range, Some(first.unwrap_or_else(|| newest.next())));
         Ok(Subscription::new(self.clone(), watch))
     }
@@ -156,7 +178,11 @@ impl Coordination {
     /// leader's identity. Dropping the future withdraws the candidate.
     ///
     /// The leadership's lease has a TTL of 10 s. Use [`Lease::elect`] to supply your own lease.
-    pub async fn elect(&self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Leadership, Error> {
+    pub async fn elect(
+        &self,
+        name: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<Leadership, Error> {
         self.lease(DEFAULT_LOCK_TTL).await?.elect(name, value).await
     }
 
@@ -174,8 +200,14 @@ impl Coordination {
     }
 
     /// Returns this member's applied contents, read at `level`, and the handle for watching later changes.
-    pub(crate) async fn applied_contents(&self, level: ReadLevel) -> Result<(Contents, Watches), Error> {
-        Ok(self.node().read_at(level, |store| (store.contents().clone(), store.watches())).await?)
+    pub(crate) async fn applied_contents(
+        &self,
+        level: ReadLevel,
+    ) -> Result<(Contents, Watches), Error> {
+        Ok(self
+            .node()
+            .read_at(level, |store| (store.contents().clone(), store.watches()))
+            .await?)
     }
 
     /// Waits until the node has stopped, and returns the error for a request that was waiting.
@@ -183,7 +215,10 @@ impl Coordination {
         let mut status = self.node().watch();
         let ended = status.wait_for(|status| status.stopped.is_some()).await;
         let cause = ended.ok().and_then(|status| status.stopped.clone());
-        NodeError::Stopped { cause: cause.unwrap_or_else(|| Arc::from("the node was dropped")) }.into()
+        NodeError::Stopped {
+            cause: cause.unwrap_or_else(|| Arc::from("the node was dropped")),
+        }
+        .into()
     }
 
     /// Spawns `work` on the handle's runtime, so that it survives cancellation of the caller.

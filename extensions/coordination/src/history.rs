@@ -29,10 +29,12 @@ impl History {
     /// Updates this history to equal `ahead`, a later state of the same history. Copies only the difference: after a clone, the next write
     /// to `ahead` would copy a whole chunk of revisions.
     pub(crate) fn catch_up_to(&mut self, ahead: &Self) {
-        if !(self.oldest <= ahead.oldest && ahead.oldest < self.end() && self.end() <= ahead.end()) {
+        if !(self.oldest <= ahead.oldest && ahead.oldest < self.end() && self.end() <= ahead.end())
+        {
             return self.clone_from(ahead);
         }
-        self.changes.extend(ahead.since(self.end()).map(|(_, events)| events.clone()));
+        self.changes
+            .extend(ahead.since(self.end()).map(|(_, events)| events.clone()));
         while self.oldest < ahead.oldest {
             self.pop_oldest();
         }

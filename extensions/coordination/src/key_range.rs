@@ -26,29 +26,41 @@ pub(crate) enum End {
 impl KeyRange {
     /// Creates a range of a single key.
     pub fn key(key: impl Into<Bytes>) -> Self {
-        Self { start: key.into(), end: End::Start }
+        Self {
+            start: key.into(),
+            end: End::Start,
+        }
     }
 
     /// Creates the range of all keys that start with `prefix`.
     pub fn prefix(prefix: impl Into<Bytes>) -> Self {
         let start = prefix.into();
         // The exclusive end is the prefix up to its last byte below 0xff, with that byte incremented.
-        let end = start.iter().rposition(|byte| *byte < u8::MAX).map_or(End::Open, |last| {
-            let mut end = start[..=last].to_vec();
-            end[last] += 1;
-            End::Before(end.into())
-        });
+        let end = start
+            .iter()
+            .rposition(|byte| *byte < u8::MAX)
+            .map_or(End::Open, |last| {
+                let mut end = start[..=last].to_vec();
+                end[last] += 1;
+                End::Before(end.into())
+            });
         Self { start, end }
     }
 
     /// Creates the range from `start` (inclusive) to `end` (exclusive).
     pub fn between(start: impl Into<Bytes>, end: impl Into<Bytes>) -> Self {
-        Self { start: start.into(), end: End::Before(end.into()) }
+        Self {
+            start: start.into(),
+            end: End::Before(end.into()),
+        }
     }
 
     /// Creates the range of all keys at or above `start`.
     pub fn starting_at(start: impl Into<Bytes>) -> Self {
-        Self { start: start.into(), end: End::Open }
+        Self {
+            start: start.into(),
+            end: End::Open,
+        }
     }
 
     /// Creates the range of all keys.
@@ -109,7 +121,11 @@ mod tests {
     #[test]
     fn prefix_range_contains_exactly_keys_with_prefix() {
         for (prefix, inside, outside) in [
-            (&b"a"[..], &[&b"a"[..], b"a\0", b"a\xff\xff"][..], &[&b"b"[..], b"A", b""][..]),
+            (
+                &b"a"[..],
+                &[&b"a"[..], b"a\0", b"a\xff\xff"][..],
+                &[&b"b"[..], b"A", b""][..],
+            ),
             (b"a\xff", &[b"a\xff", b"a\xff\xff"], &[b"a", b"b", b"a\xfe"]),
             (b"\xff", &[b"\xff", b"\xff\xff"], &[b"\xfe"]),
             (b"", &[b"", b"a", b"\xff"], &[]),

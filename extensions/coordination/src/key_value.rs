@@ -33,8 +33,13 @@ impl KeyValue {
     pub(crate) fn digest(&self) -> u64 {
         let content = crc32c::crc32c_append(crc32c::crc32c(&self.key), &self.value);
         let lease = self.lease.map_or(0, |lease| lease.0.cast_unsigned());
-        let numbers =
-            [self.create_revision.0, self.mod_revision.0, self.version, self.key.len() as u64, lease];
+        let numbers = [
+            self.create_revision.0,
+            self.mod_revision.0,
+            self.version,
+            self.key.len() as u64,
+            lease,
+        ];
         let all = crc32c::crc32c_append(content, numbers.map(u64::to_le_bytes).as_flattened());
         u64::from(content) << 32 | u64::from(all)
     }

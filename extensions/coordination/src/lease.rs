@@ -18,7 +18,8 @@ use crate::coordination::LOCAL_READ;
 use crate::mutation::mutated;
 use crate::queue_head::QueueHead;
 use crate::{
-    Command, Coordination, Done, Error, Leadership, LeaseId, Lock, Put, Refusal, Revision, Store, Transaction,
+    Command, Coordination, Done, Error, Leadership, LeaseId, Lock, Put, Refusal, Revision, Store,
+    Transaction,
 };
 
 /// Number of renewals that are sent per TTL.
@@ -50,10 +51,17 @@ struct LeaseInner {
 
 impl Lease {
     pub(crate) async fn grant(coordination: Coordination, ttl: Duration) -> Result<Self, Error> {
-        let (clock, ttl_seconds) =
-            (SystemClock::new(), ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0)));
+        let (clock, ttl_seconds) = (
+            SystemClock::new(),
+            ttl.as_secs()
+                .saturating_add(u64::from(ttl.subsec_nanos() > 0)),
+        );
         // Until `MEASURE` is applied, the store would expire this lease by wall clocks.
-        while !coordination.node().read_at(LOCAL_READ, Store::uses_monotonic_time).await? {
+        while !coordination
+            .node()
+            .read_at(LOCAL_READ, Store::uses_monotonic_time)
+            .await?
+        {
             match coordination.execute(Command::MEASURE).await {
                 Err(error) if !error.may_have_happened() => return Err(error),
                 _ => {}
@@ -61,19 +69,35 @@ impl Lease {
         }
         let (sent_at, granted) = loop {
             let sent_at = clock.now();
-            match coordination.execute(Command::Grant { lease: None, ttl_seconds }).await {
+            match coordination
+                .execute(Command::Grant {
+                    lease: None,
+                    ttl_seconds,
+                })
+                .await
+            {
                 // Retry. If the grant was applied, that lease expires unused.
                 Err(error) if error.may_have_happened() => {}
                 granted => break (sent_at, granted?),
             }
         };
-        let Done::Granted { lease: id, ttl_seconds, .. } = granted else {
+        let Done::Granted {
+            lease: id,
+            ttl_seconds,
+            ..
+        } = granted
+        else {
             return Err(Error::unexpected_response());
         };
         let ttl = Duration::from_secs(ttl_seconds);
         let valid_until = Arc::new(watch::Sender::new(sent_at + ttl));
-        let renewal_task =
-            coordination.spawn(renew(coordination.clone(), id, ttl, clock, valid_until.clone()));
+        let renewal_task = coordination.spawn(renew(
+            coordination.clone(),
+            id,
+            ttl,
+            clock,
+            valid_until.clone(),
+        ));
         let inner = LeaseInner {
             coordination,
             id,
@@ -82,7 +106,9 @@ impl Lease {
             renewal_task,
             queue_numbers: AtomicU64::new(0),
         };
-        Ok(Self { inner: Arc::new(inner) })
+        Ok(Self {
+            inner: Arc::new(inner),
+        })
     }
 
     /// Returns the lease ID.
@@ -91,9 +117,17 @@ impl Lease {
     }
 
     /// Puts a key attached to this lease, and returns the revision of the change.
-    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Revision, Error> {
+    pub async fn put(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<Revision, Error> {
         let put = Put::new(key, value).lease(self.id());
-        Ok(self.coordination().transaction(Transaction::new().then(put)).await?.revision)
+        Ok(self
+            .coordination()
+            .transaction(Transaction::new().then(put))
+            .await?
+            .revision)
     }
 
     /// Returns true if the lease may have ended, so that the holder must not rely on it.
@@ -124,12 +158,20 @@ impl Lease {
 
     /// Acquires the lock `name` under this lease. See [`Coordination::lock`].
     pub async fn lock(&self, name: impl Into<Bytes>) -> Result<Lock, Error> {
-        Ok(Lock::new(QueueHead::acquire(self, name.into(), Bytes::new()).await?))
+        Ok(Lock::new(
+            QueueHead::acquire(self, name.into(), Bytes::new()).await?,
+        ))
     }
 
     /// Campaigns in the election `name` under this lease. See [`Coordination::elect`].
-    pub async fn elect(&self, name: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Leadership, Error> {
-        Ok(Leadership::new(QueueHead::acquire(self, name.into(), value.into()).await?))
+    pub async fn elect(
+        &self,
+        name: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<Leadership, Error> {
+        Ok(Leadership::new(
+            QueueHead::acquire(self, name.into(), value.into()).await?,
+        ))
     }
 
     /// Returns a closure that checks whether the lease is lost, without keeping the lease alive.
@@ -154,7 +196,8 @@ impl Drop for LeaseInner {
         if self.valid_until.send_replace(Time::ZERO) > Time::ZERO {
             let (coordination, id) = (self.coordination.clone(), self.id);
             // If the revocation fails, the lease expires after its TTL.
-            self.coordination.spawn(async move { drop(revoke(&coordination, id).await) });
+            self.coordination
+                .spawn(async move { drop(revoke(&coordination, id).await) });
         }
     }
 }
@@ -179,7 +222,9 @@ pub(crate) fn renewed_deadline(
     }
     renewed_ttl
         .filter(|_| now < valid_until)
-        .map_or(Time::ZERO, |renewed_ttl| valid_until.max(sent_at + renewed_ttl))
+        .map_or(Time::ZERO, |renewed_ttl| {
+            valid_until.max(sent_at + renewed_ttl)
+        })
 }
 
 /// Renews the lease until it is lost.

@@ -35,7 +35,11 @@ impl TimeSource {
 
     /// Decodes the field `time` of a snapshot.
     pub(crate) const fn decode(time: u64) -> Self {
-        if time == MONOTONIC { Self::Monotonic } else { Self::Log(LogTime(time)) }
+        if time == MONOTONIC {
+            Self::Monotonic
+        } else {
+            Self::Log(LogTime(time))
+        }
     }
 }
 
@@ -45,9 +49,10 @@ mod tests {
 
     #[test]
     fn time_source_matches_golden_values() {
-        for (source, time) in
-            [(TimeSource::Log(LogTime(7)), 7), (TimeSource::Monotonic, 0xffff_ffff_ffff_ffff)]
-        {
+        for (source, time) in [
+            (TimeSource::Log(LogTime(7)), 7),
+            (TimeSource::Monotonic, 0xffff_ffff_ffff_ffff),
+        ] {
             assert_eq!(source.encode(), time);
             assert_eq!(TimeSource::decode(time), source);
         }

@@ -19,7 +19,12 @@ pub struct Observer {
 
 impl Observer {
     pub(crate) const fn new(coordination: Coordination, range: KeyRange) -> Self {
-        Self { coordination, range, has_started: false, last_value: None }
+        Self {
+            coordination,
+            range,
+            has_started: false,
+            last_value: None,
+        }
     }
 
     /// Returns the current value on the first call, and waits for a new value on later calls. `None` means that there is no value. Cancel safe.
@@ -28,15 +33,25 @@ impl Observer {
     /// [`Error::Node`] if there is no leader during the first call, or if the node has stopped.
     pub async fn next(&mut self) -> Result<Option<KeyValue>, Error> {
         loop {
-            let level = if self.has_started { LOCAL_READ } else { ReadLevel::Linearizable };
+            let level = if self.has_started {
+                LOCAL_READ
+            } else {
+                ReadLevel::Linearizable
+            };
             let (contents, watches) = self.coordination.applied_contents(level).await?;
-            let first = contents.range(&oldest_key_query(self.range.clone()))?.pairs.pop();
+            let first = contents
+                .range(&oldest_key_query(self.range.clone()))?
+                .pairs
+                .pop();
             if !self.has_started || self.last_value != first {
                 (self.has_started, self.last_value) = (true, first.clone());
                 return Ok(first);
             }
             let watch = watches.watch(self.range.clone(), Some(contents.revision().next()));
-            match Subscription::new(self.coordination.clone(), watch).next().await {
+            match Subscription::new(self.coordination.clone(), watch)
+                .next()
+                .await
+            {
                 // Compacted events do not matter, because the loop reads the current value.
                 Ok(_) | Err(Error::Refused(_)) => {}
                 Err(error) => return Err(error),

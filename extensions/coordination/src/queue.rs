@@ -9,8 +9,9 @@ use bytes::Bytes;
 use tokio::select;
 
 use crate::{
-    Condition, Contents, Delete, Direction, KeyRange, KeyValue, LeaseId, OperationAnswer, OrderBy, Property,
-    Put, RangeQuery, Relation, Revision, Selection, Transaction, TransactionAnswer, Watches,
+    Condition, Contents, Delete, Direction, KeyRange, KeyValue, LeaseId, OperationAnswer, OrderBy,
+    Property, Put, RangeQuery, Relation, Revision, Selection, Transaction, TransactionAnswer,
+    Watches,
 };
 
 /// The form of a contender's key. `LEASE` is the lease ID in hexadecimal digits.
@@ -32,7 +33,9 @@ pub struct Queue {
 impl Queue {
     /// Returns the queue of the lock or election `name`.
     pub fn new(name: &[u8]) -> Self {
-        Self { prefix: [name, b"/"].concat().into() }
+        Self {
+            prefix: [name, b"/"].concat().into(),
+        }
     }
 
     /// Returns the range of all keys in the queue.
@@ -72,7 +75,9 @@ impl Queue {
             if !own.exists_in(&contents) {
                 return Ok(WaitOutcome::KeyDeleted);
             }
-            let found = reader.run_query(contents, predecessor_query.clone()).await?;
+            let found = reader
+                .run_query(contents, predecessor_query.clone())
+                .await?;
             let Some(predecessor) = found.pairs.first() else {
                 return Ok(WaitOutcome::First(found.revision));
             };
@@ -102,7 +107,10 @@ pub trait QueueReader {
     type Error;
 
     /// Returns the state that the member has applied. Fails if the contender may not read `queue`.
-    fn read_local(&self, queue: &Queue) -> impl Future<Output = Result<LocalState, Self::Error>> + Send;
+    fn read_local(
+        &self,
+        queue: &Queue,
+    ) -> impl Future<Output = Result<LocalState, Self::Error>> + Send;
 
     /// Executes `query` on `contents`. The query visits every key of the queue.
     fn run_query(
@@ -149,7 +157,10 @@ impl Joined {
             Some(OperationAnswer::Range(found)) => found.pairs.into_iter().next(),
             _ => None,
         };
-        Self { revision: response.revision, existing }
+        Self {
+            revision: response.revision,
+            existing,
+        }
     }
 
     /// Returns the revision that has created the contender's key.
@@ -175,23 +186,33 @@ impl QueueKey {
     /// Returns a condition that holds while this key exists.
     pub fn condition(&self) -> Condition {
         let created = i64::try_from(self.created.0).unwrap_or(i64::MAX);
-        Condition::new(self.key.clone(), Relation::Equal, Property::CreateRevision(created))
+        Condition::new(
+            self.key.clone(),
+            Relation::Equal,
+            Property::CreateRevision(created),
+        )
     }
 
     /// Returns the transaction that deletes this key, but not a later key of the same name.
     pub fn deletion(&self) -> Transaction {
-        Transaction::new().when(self.condition()).then(Delete::new(self.key.clone()))
+        Transaction::new()
+            .when(self.condition())
+            .then(Delete::new(self.key.clone()))
     }
 
     /// Returns whether `contents` has this key.
     pub(crate) fn exists_in(&self, contents: &Contents) -> bool {
-        contents.get(&self.key).is_some_and(|pair| pair.create_revision == self.created)
+        contents
+            .get(&self.key)
+            .is_some_and(|pair| pair.create_revision == self.created)
     }
 }
 
 /// Returns the query for the key of `range` with the lowest create revision.
 pub(crate) fn oldest_key_query(range: KeyRange) -> RangeQuery {
-    RangeQuery::new(range).order(OrderBy::CreateRevision, Direction::Ascending).limit(1)
+    RangeQuery::new(range)
+        .order(OrderBy::CreateRevision, Direction::Ascending)
+        .limit(1)
 }
 
 /// Waits until `key` is deleted after the revision `since`. Also returns if that part of the history
@@ -232,7 +253,11 @@ mod tests {
     impl Member {
         fn apply(&self, command: Command) -> Done {
             let index = Index(self.applied.fetch_add(1, Ordering::Relaxed) + 1);
-            let at = ApplyContext { index, offset: 0, time: LogTime(0) };
+            let at = ApplyContext {
+                index,
+                offset: 0,
+                time: LogTime(0),
+            };
             self.store.lock().unwrap().apply(at, command).unwrap()
         }
 
@@ -244,7 +269,10 @@ mod tests {
         }
 
         fn grant(&self) -> LeaseId {
-            match self.apply(Command::Grant { lease: None, ttl_seconds: 60 }) {
+            match self.apply(Command::Grant {
+                lease: None,
+                ttl_seconds: 60,
+            }) {
                 Done::Granted { lease, .. } => lease,
                 other => panic!("{other:?}"),
             }
@@ -253,7 +281,10 @@ mod tests {
         fn join(&self, queue: &Queue, lease: LeaseId) -> QueueKey {
             let key = queue.key(lease, KeyFormat::PerLease);
             let response = self.transact(Joined::transaction(&key, Bytes::new(), lease));
-            QueueKey { key, created: Joined::from_response(response).created() }
+            QueueKey {
+                key,
+                created: Joined::from_response(response).created(),
+            }
         }
     }
 
@@ -262,10 +293,17 @@ mod tests {
 
         async fn read_local(&self, _: &Queue) -> Result<LocalState, Refusal> {
             let store = self.store.lock().unwrap();
-            Ok(LocalState { contents: store.contents().clone(), watches: store.watches() })
+            Ok(LocalState {
+                contents: store.contents().clone(),
+                watches: store.watches(),
+            })
         }
 
-        async fn run_query(&self, contents: Contents, query: RangeQuery) -> Result<Selection, Refusal> {
+        async fn run_query(
+            &self,
+            contents: Contents,
+            query: RangeQuery,
+        ) -> Result<Selection, Refusal> {
             Ok(contents.select(&query, u64::MAX)?.unwrap())
         }
 
@@ -278,7 +316,10 @@ mod tests {
     fn keys_have_stored_formats() {
         let queue = Queue::new(b"jobs");
         assert_eq!(queue.key(LeaseId(255), KeyFormat::PerLease), "jobs/ff");
-        assert_eq!(queue.key(LeaseId(255), KeyFormat::Numbered(10)), "jobs/ff.10");
+        assert_eq!(
+            queue.key(LeaseId(255), KeyFormat::Numbered(10)),
+            "jobs/ff.10"
+        );
     }
 
     #[test]
@@ -312,7 +353,10 @@ mod tests {
         member.transact(second.deletion());
         assert_eq!(wait.as_mut().now_or_never(), None);
         let released = member.transact(first.deletion()).revision;
-        assert_eq!(timeout(TIMEOUT, wait).await, Ok(Ok(WaitOutcome::First(released))));
+        assert_eq!(
+            timeout(TIMEOUT, wait).await,
+            Ok(Ok(WaitOutcome::First(released)))
+        );
     }
 
     #[tokio::test]
@@ -323,6 +367,9 @@ mod tests {
         let mut wait = pin!(queue.wait_until_first(&second, &member));
         assert_eq!(wait.as_mut().now_or_never(), None);
         member.transact(second.deletion());
-        assert_eq!(timeout(TIMEOUT, wait).await, Ok(Ok(WaitOutcome::KeyDeleted)));
+        assert_eq!(
+            timeout(TIMEOUT, wait).await,
+            Ok(Ok(WaitOutcome::KeyDeleted))
+        );
     }
 }

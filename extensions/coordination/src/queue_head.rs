@@ -10,10 +10,12 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::coordination::LOCAL_READ;
-use crate::queue::{Joined, KeyFormat, LocalState, Queue, QueueKey, QueueReader, WaitOutcome, until_deleted};
+use crate::queue::{
+    Joined, KeyFormat, LocalState, Queue, QueueKey, QueueReader, WaitOutcome, until_deleted,
+};
 use crate::{
-    Contents, Coordination, Error, Lease, OperationAnswer, Put, RangeQuery, Revision, Selection, Transaction,
-    TransactionAnswer,
+    Contents, Coordination, Error, Lease, OperationAnswer, Put, RangeQuery, Revision, Selection,
+    Transaction, TransactionAnswer,
 };
 
 /// Ownership of the first position in a queue. Dropping the value, or the future that waits for it, deletes the queue key.
@@ -29,8 +31,9 @@ pub(crate) struct QueueHead {
 
 /// Backoff before a failed delete is retried.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-const RUNTIME_GONE: Error =
-    Error::Node(NodeError::OutcomeUnknown { reason: "the tokio runtime is shutting down" });
+const RUNTIME_GONE: Error = Error::Node(NodeError::OutcomeUnknown {
+    reason: "the tokio runtime is shutting down",
+});
 
 impl QueueHead {
     /// Puts a key into the queue `name`, and waits until that key is the first.
@@ -50,7 +53,12 @@ impl QueueHead {
             lease.is_lost_check(),
         ));
         let created = created_receiver.await.unwrap_or(Err(RUNTIME_GONE))?;
-        let head = Self { lease: lease.clone(), own: QueueKey { key, created }, release, key_task };
+        let head = Self {
+            lease: lease.clone(),
+            own: QueueKey { key, created },
+            release,
+            key_task,
+        };
         match queue.wait_until_first(&head.own, &head).await? {
             WaitOutcome::First(_) => Ok(head),
             WaitOutcome::KeyDeleted => Err(head.lost_error()),
@@ -62,13 +70,16 @@ impl QueueHead {
     }
 
     fn lost_error(&self) -> Error {
-        Error::Lost { key: String::from_utf8_lossy(&self.own.key).into_owned() }
+        Error::Lost {
+            key: String::from_utf8_lossy(&self.own.key).into_owned(),
+        }
     }
 
     /// Waits until the lease is lost, another client has deleted the key, or the node has stopped.
     pub(crate) async fn lost(&self) {
         let deleted = async {
-            while let Ok((contents, watches)) = self.coordination().applied_contents(LOCAL_READ).await
+            while let Ok((contents, watches)) =
+                self.coordination().applied_contents(LOCAL_READ).await
                 && self.own.exists_in(&contents)
             {
                 until_deleted(&watches, self.own.key.clone(), contents.revision()).await;
@@ -82,17 +93,24 @@ impl QueueHead {
 
     /// Executes `inner` if the queue key still exists.
     pub(crate) async fn transaction(&self, inner: Transaction) -> Result<TransactionAnswer, Error> {
-        let guarded = Transaction::new().when(self.own.condition()).then_transaction(inner);
-        let TransactionAnswer { revision, succeeded, answers } =
-            self.coordination().transaction(guarded).await?;
+        let guarded = Transaction::new()
+            .when(self.own.condition())
+            .then_transaction(inner);
+        let TransactionAnswer {
+            revision,
+            succeeded,
+            answers,
+        } = self.coordination().transaction(guarded).await?;
         if !succeeded {
             return Err(self.lost_error());
         }
         let mut answers = answers.into_iter();
         match answers.next() {
-            Some(OperationAnswer::Transaction { succeeded, .. }) => {
-                Ok(TransactionAnswer { revision, succeeded, answers: answers.collect() })
-            }
+            Some(OperationAnswer::Transaction { succeeded, .. }) => Ok(TransactionAnswer {
+                revision,
+                succeeded,
+                answers: answers.collect(),
+            }),
             _ => Err(Error::unexpected_response()),
         }
     }
@@ -100,7 +118,9 @@ impl QueueHead {
     /// Replaces the value of the queue key, if that key still exists.
     pub(crate) async fn proclaim(&self, value: Bytes) -> Result<(), Error> {
         let put = Put::new(self.own.key.clone(), value).keep_lease();
-        self.transaction(Transaction::new().then(put)).await.map(drop)
+        self.transaction(Transaction::new().then(put))
+            .await
+            .map(drop)
     }
 
     /// Deletes the queue key, and returns once the next waiter can proceed.
@@ -154,7 +174,9 @@ async fn put_and_delete_key(
     loop {
         match coordination.delete(key.clone()).await {
             // Retry while the lease is alive, because the key would block other waiters.
-            Err(Error::Node(error)) if !is_lost_check() && !matches!(error, NodeError::Stopped { .. }) => {
+            Err(Error::Node(error))
+                if !is_lost_check() && !matches!(error, NodeError::Stopped { .. }) =>
+            {
                 sleep(RETRY_BACKOFF).await;
             }
             deleted => return deleted.map(drop),

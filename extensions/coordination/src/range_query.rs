@@ -95,7 +95,8 @@ impl RangeQuery {
     /// Sets the sort order.
     #[must_use]
     pub fn order(mut self, by: OrderBy, direction: Direction) -> Self {
-        self.order = Some((by, direction)).filter(|order| *order != (OrderBy::Key, Direction::Ascending));
+        self.order =
+            Some((by, direction)).filter(|order| *order != (OrderBy::Key, Direction::Ascending));
         self
     }
 
@@ -123,12 +124,15 @@ impl RangeQuery {
     /// Returns true if `pair` passes the revision filters.
     pub(crate) fn includes(&self, pair: &KeyValue) -> bool {
         let within = |(first, last), revision| first <= revision && revision <= last;
-        within(self.mod_revisions, pair.mod_revision) && within(self.create_revisions, pair.create_revision)
+        within(self.mod_revisions, pair.mod_revision)
+            && within(self.create_revisions, pair.create_revision)
     }
 
     /// Compares 2 keys in the requested sort order.
     pub(crate) fn compare(&self, one: &KeyValue, other: &KeyValue) -> Ordering {
-        let Some((by, direction)) = self.order else { return one.key.cmp(&other.key) };
+        let Some((by, direction)) = self.order else {
+            return one.key.cmp(&other.key);
+        };
         let ascending = match by {
             OrderBy::Key => one.key.cmp(&other.key),
             OrderBy::Version => one.version.cmp(&other.version),

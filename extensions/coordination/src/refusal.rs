@@ -67,6 +67,8 @@ pub enum Refusal {
     },
     /// The command would add data to a full store. Only a state machine that limits [`Store::size_bytes`](crate::Store::size_bytes)
     /// returns this refusal.
-    #[error("the store has reached its quota: compact the history, delete keys, or raise the quota")]
+    #[error(
+        "the store has reached its quota: compact the history, delete keys, or raise the quota"
+    )]
     NoSpace,
 }

@@ -6,7 +6,9 @@ use serde::{Deserialize, Serialize};
 
 /// The sequence number of a change to the store. A new store is at revision 1, and each request that changes a key increments the revision.
 /// All changes of a request share a revision.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize,
+)]
 pub struct Revision(pub u64);
 
 impl Revision {

@@ -24,14 +24,23 @@ pub(crate) const LEASE_BYTES: u64 = 1024;
 impl KeyValue {
     /// Returns the accounted size of a current key.
     pub(crate) fn size_bytes(&self) -> u64 {
-        self.bytes() + KEY_BYTES + if self.lease.is_some() { ATTACHMENT_BYTES } else { 0 }
+        self.bytes()
+            + KEY_BYTES
+            + if self.lease.is_some() {
+                ATTACHMENT_BYTES
+            } else {
+                0
+            }
     }
 }
 
 impl Event {
     /// Returns the accounted size of an event in the history. The new value counts as a current key, or with the event that replaces it.
     pub(crate) fn size_bytes(&self) -> u64 {
-        let replaced = self.before.as_ref().map_or(0, |before| before.bytes() + REPLACED_BYTES);
+        let replaced = self
+            .before
+            .as_ref()
+            .map_or(0, |before| before.bytes() + REPLACED_BYTES);
         EVENT_BYTES + replaced + if self.is_delete { TOMBSTONE_BYTES } else { 0 }
     }
 }
@@ -43,9 +52,9 @@ impl Command {
     /// up to 176 bytes for each key to [`Store::size_bytes`](crate::Store::size_bytes), until the delete is compacted.
     pub fn added_bytes_max(&self) -> u64 {
         match self {
-            Self::Transaction(Transaction { success, failure, .. }) => {
-                put_bytes(success).max(put_bytes(failure))
-            }
+            Self::Transaction(Transaction {
+                success, failure, ..
+            }) => put_bytes(success).max(put_bytes(failure)),
             Self::Grant { .. } => LEASE_BYTES,
             _ => 0,
         }

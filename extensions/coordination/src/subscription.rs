@@ -19,7 +19,10 @@ pub struct Subscription {
 
 impl Subscription {
     pub(crate) const fn new(coordination: Coordination, watch: Watch) -> Self {
-        Self { coordination, watch }
+        Self {
+            coordination,
+            watch,
+        }
     }
 
     /// Waits for the next changes. Cancel safe.

@@ -38,7 +38,10 @@ const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 pub async fn keep_time<D: 'static>(node: Node<Store, D>) {
     let (mut ticker, start) = (Ticker::default(), Instant::now());
     while node.status().stopped.is_none() {
-        let clock = node.read_at(LOCAL_READ, Store::lease_clock).await.unwrap_or_default();
+        let clock = node
+            .read_at(LOCAL_READ, Store::lease_clock)
+            .await
+            .unwrap_or_default();
         let leads = node.known_leader() == Some(node.id());
         match ticker.look(clock, start.elapsed(), leads) {
             // A failure means that there is no leader, and the lease clock must then stand still.
@@ -75,7 +78,8 @@ impl ProposedTick {
         if advance_ms == 0 || advance_ms > self.waited_ms {
             return Duration::ZERO;
         }
-        now.saturating_sub(self.at).min((clock.tick * 2).saturating_sub(Duration::from_millis(advance_ms)))
+        now.saturating_sub(self.at)
+            .min((clock.tick * 2).saturating_sub(Duration::from_millis(advance_ms)))
     }
 }
 
@@ -87,23 +91,38 @@ impl Ticker {
     /// leaderless engine, pass `true` for `leads` on every member.
     ///
     /// If a command is returned, propose it and poll again when the request completes. Otherwise poll again after [`EVERY`](Self::EVERY).
-    pub fn look(&mut self, clock: Option<LeaseClock>, now: Duration, leads: bool) -> Option<Command> {
+    pub fn look(
+        &mut self,
+        clock: Option<LeaseClock>,
+        now: Duration,
+        leads: bool,
+    ) -> Option<Command> {
         if mutated("lease/wait-begins-at-each-look") {
             self.seen = None;
         }
         // If the lease clock has advanced, another member is ticking, so restart the wait.
         let (seen, proposed, clock) = (self.seen.take(), self.proposed.take(), clock?);
         let LeaseClock { now_ms, tick } = clock;
-        let start = now.saturating_sub(proposed.map_or(Duration::ZERO, |it| it.counted_latency(clock, now)));
-        let (since_ms, since) = seen.filter(|(seen_ms, _)| *seen_ms == now_ms).unwrap_or((now_ms, start));
+        let start = now
+            .saturating_sub(proposed.map_or(Duration::ZERO, |it| it.counted_latency(clock, now)));
+        let (since_ms, since) = seen
+            .filter(|(seen_ms, _)| *seen_ms == now_ms)
+            .unwrap_or((now_ms, start));
         let waited = now.saturating_sub(since);
         if waited < tick * if leads { 1 } else { 2 } {
             self.seen = Some((since_ms, since));
             return None;
         }
         let waited_ms = u64::try_from(waited.as_millis()).unwrap_or(u64::MAX);
-        self.proposed = Some(ProposedTick { since_ms, waited_ms, at: now });
-        Some(Command::Elapsed { since_ms, waited_ms })
+        self.proposed = Some(ProposedTick {
+            since_ms,
+            waited_ms,
+            at: now,
+        });
+        Some(Command::Elapsed {
+            since_ms,
+            waited_ms,
+        })
     }
 }
 
@@ -113,7 +132,9 @@ pub(crate) async fn compact_periodically<D: 'static>(node: Node<Store, D>, reten
     let mut before = None;
     while node.status().stopped.is_none() {
         sleep(retention).await;
-        let Ok((newest, compacted)) = node.read_at(LOCAL_READ, revisions).await else { continue };
+        let Ok((newest, compacted)) = node.read_at(LOCAL_READ, revisions).await else {
+            continue;
+        };
         if let Some(before) = before.replace(newest).filter(|before| *before > compacted) {
             // The command is rejected if another member has just compacted. After a failure, the next iteration compacts.
             let _ = node.propose(Command::Compact(before)).await;
@@ -131,20 +152,39 @@ mod tests {
     #[test]
     fn ticker_on_follower_ticks_only_if_lease_clock_stalls() {
         let (mut ticker, at) = (Ticker::default(), Duration::from_millis);
-        let clock = |now_ms| Some(LeaseClock { now_ms, tick: at(500) });
-        for (clock, now) in
-            [(None, 0), (None, 2_000), (clock(7), 2_500), (clock(7), 3_000), (clock(9), 3_500)]
-        {
+        let clock = |now_ms| {
+            Some(LeaseClock {
+                now_ms,
+                tick: at(500),
+            })
+        };
+        for (clock, now) in [
+            (None, 0),
+            (None, 2_000),
+            (clock(7), 2_500),
+            (clock(7), 3_000),
+            (clock(9), 3_500),
+        ] {
             assert_eq!(ticker.look(clock, at(now), false), None, "{now}");
         }
         assert_eq!(
             ticker.look(clock(9), at(4_500), false),
-            Some(Command::Elapsed { since_ms: 9, waited_ms: 1_000 })
+            Some(Command::Elapsed {
+                since_ms: 9,
+                waited_ms: 1_000
+            })
         );
-        assert_eq!(ticker.look(clock(9), at(9_000), true), None, "the wait for a leader does not count");
+        assert_eq!(
+            ticker.look(clock(9), at(9_000), true),
+            None,
+            "the wait for a leader does not count"
+        );
         assert_eq!(
             ticker.look(clock(9), at(9_500), true),
-            Some(Command::Elapsed { since_ms: 9, waited_ms: 500 })
+            Some(Command::Elapsed {
+                since_ms: 9,
+                waited_ms: 500
+            })
         );
     }
 
@@ -152,12 +192,23 @@ mod tests {
     fn ticker_counts_latency_of_its_command_up_to_one_step() {
         for (latency_ms, waited_ms) in [(300, 600), (5_000, 500)] {
             let (mut ticker, at) = (Ticker::default(), Duration::from_millis);
-            let clock = |now_ms| Some(LeaseClock { now_ms, tick: at(500) });
+            let clock = |now_ms| {
+                Some(LeaseClock {
+                    now_ms,
+                    tick: at(500),
+                })
+            };
             ticker.look(clock(0), at(0), true);
             ticker.look(clock(0), at(500), true).unwrap();
             let early = ticker.look(clock(500), at(500 + latency_ms), true);
             let next = early.or_else(|| ticker.look(clock(500), at(800 + latency_ms), true));
-            assert_eq!(next, Some(Command::Elapsed { since_ms: 500, waited_ms }));
+            assert_eq!(
+                next,
+                Some(Command::Elapsed {
+                    since_ms: 500,
+                    waited_ms
+                })
+            );
         }
     }
 
@@ -166,9 +217,17 @@ mod tests {
         let [node] = quorate::local::cluster(Store::default).unwrap();
         let compaction = compact_periodically(node.clone(), Duration::from_millis(20));
         let written = async {
-            while node.read(|store| store.contents().compacted()).await.unwrap() < Revision(5) {
+            while node
+                .read(|store| store.contents().compacted())
+                .await
+                .unwrap()
+                < Revision(5)
+            {
                 let put = Transaction::new().then(Put::new("a", "1"));
-                node.propose(Command::Transaction(put)).await.unwrap().unwrap();
+                node.propose(Command::Transaction(put))
+                    .await
+                    .unwrap()
+                    .unwrap();
             }
         };
         let compacted = async {
@@ -177,6 +236,8 @@ mod tests {
                 () = written => {}
             }
         };
-        timeout(Duration::from_secs(60), compacted).await.expect("the history was not compacted in time");
+        timeout(Duration::from_secs(60), compacted)
+            .await
+            .expect("the history was not compacted in time");
     }
 }

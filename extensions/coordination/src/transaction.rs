@@ -120,10 +120,18 @@ impl Transaction {
     }
 
     fn append_to(self, operations: &mut Vec<Operation>) {
-        let Self { conditions, success, failure } = self;
+        let Self {
+            conditions,
+            success,
+            failure,
+        } = self;
         let count = |operations: &Vec<_>| u32::try_from(operations.len()).unwrap_or(u32::MAX);
         let (successes, failures) = (count(&success), count(&failure));
-        operations.push(Operation::Transaction { conditions, success: successes, failure: failures });
+        operations.push(Operation::Transaction {
+            conditions,
+            success: successes,
+            failure: failures,
+        });
         operations.extend(success);
         operations.extend(failure);
     }
@@ -132,7 +140,12 @@ impl Transaction {
 impl Put {
     /// Creates a put that sets `key` to `value`, without a lease.
     pub fn new(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
-        Self { key: key.into(), value: Some(value.into()), lease: PutLease::None, returns_previous: false }
+        Self {
+            key: key.into(),
+            value: Some(value.into()),
+            lease: PutLease::None,
+            returns_previous: false,
+        }
     }
 
     /// Attaches the key to `lease`, so that the key is deleted when the lease ends.
@@ -167,7 +180,10 @@ impl Put {
 impl Delete {
     /// Creates a delete of all keys in `range`.
     pub fn new(range: impl Into<KeyRange>) -> Self {
-        Self { range: range.into(), returns_previous: false }
+        Self {
+            range: range.into(),
+            returns_previous: false,
+        }
     }
 
     /// Requests the deleted key-value pairs in the response.

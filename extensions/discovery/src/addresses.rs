@@ -21,10 +21,17 @@ const WARN_INTERVAL: Duration = Duration::from_secs(5);
 const RESOLVE_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Returns the seeds normalized, sorted and deduplicated. An item may be a comma-separated list, as in an environment variable.
-pub(crate) fn seeds(given: impl IntoIterator<Item = impl AsRef<str>>) -> Result<Vec<String>, DiscoveryError> {
+pub(crate) fn seeds(
+    given: impl IntoIterator<Item = impl AsRef<str>>,
+) -> Result<Vec<String>, DiscoveryError> {
     let mut seeds = Vec::new();
     for list in given {
-        for seed in list.as_ref().split(',').map(str::trim).filter(|seed| !seed.is_empty()) {
+        for seed in list
+            .as_ref()
+            .split(',')
+            .map(str::trim)
+            .filter(|seed| !seed.is_empty())
+        {
             seeds.push(Address::to_dial(seed)?.to_string());
         }
     }
@@ -44,22 +51,35 @@ pub(crate) async fn advertised_address(
     advertised: Option<&str>,
     seeds: &[String],
 ) -> Result<(SocketAddr, String), DiscoveryError> {
-    let advertised = advertised.map(Address::to_dial).transpose()?.map(|address| address.to_string());
-    let (deadline, mut warn_at) = (Instant::now() + RESOLVE_TIMEOUT, Instant::now() + WARN_INTERVAL);
+    let advertised = advertised
+        .map(Address::to_dial)
+        .transpose()?
+        .map(|address| address.to_string());
+    let (deadline, mut warn_at) = (
+        Instant::now() + RESOLVE_TIMEOUT,
+        Instant::now() + WARN_INTERVAL,
+    );
     loop {
         let endpoint = match &advertised {
             Some(address) => match resolve(address, local).await.first().copied() {
                 // On Debian, a host's own name resolves locally to a loopback address, which other machines cannot use.
                 Some(resolved) if resolved.ip().is_loopback() && !local.ip().is_loopback() => {
-                    ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, resolved.port()))
+                    ip_towards(seeds, local)
+                        .await
+                        .map(|ip| SocketAddr::new(ip, resolved.port()))
                 }
                 resolved => resolved,
             },
             None if !local.ip().is_unspecified() => Some(local),
-            None => ip_towards(seeds, local).await.map(|ip| SocketAddr::new(ip, local.port())),
+            None => ip_towards(seeds, local)
+                .await
+                .map(|ip| SocketAddr::new(ip, local.port())),
         };
         if let Some(endpoint) = endpoint {
-            return Ok((endpoint, advertised.unwrap_or_else(|| Address::from(endpoint).to_string())));
+            return Ok((
+                endpoint,
+                advertised.unwrap_or_else(|| Address::from(endpoint).to_string()),
+            ));
         }
         if advertised.is_none() && all_have_other_ip_version(seeds, local).await {
             return Err(DiscoveryError(other_ip_version(seeds, local)));
@@ -109,7 +129,13 @@ async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
         are_all_known &= !addresses.is_empty();
         for seed in addresses {
             let socket = UdpSocket::bind((local.ip(), 0)).await.ok()?;
-            found.extend(socket.connect(seed).await.and_then(|()| socket.local_addr()).map(|own| own.ip()));
+            found.extend(
+                socket
+                    .connect(seed)
+                    .await
+                    .and_then(|()| socket.local_addr())
+                    .map(|own| own.ip()),
+            );
         }
     }
     // A host's own name may resolve to loopback, and may be the only name that resolves yet. Accept loopback only once all seeds resolve.
@@ -152,18 +178,30 @@ pub(crate) async fn watch_seed(
     loop {
         let found = lookup(&name).await;
         if has_other_ip_version(&found, local)
-            && commands.send(Command::OtherIpVersion { seed }).await.is_err()
+            && commands
+                .send(Command::OtherIpVersion { seed })
+                .await
+                .is_err()
         {
             return;
         }
         let addresses = usable(found, local);
         if !addresses.is_empty() && addresses != known {
             known.clone_from(&addresses);
-            if commands.send(Command::Seed { seed, addresses }).await.is_err() {
+            if commands
+                .send(Command::Seed { seed, addresses })
+                .await
+                .is_err()
+            {
                 return;
             }
         }
-        sleep(if known.is_empty() { RESOLVE_INTERVAL / 2 } else { RESOLVE_INTERVAL }).await;
+        sleep(if known.is_empty() {
+            RESOLVE_INTERVAL / 2
+        } else {
+            RESOLVE_INTERVAL
+        })
+        .await;
     }
 }
 
@@ -173,9 +211,17 @@ mod tests {
 
     #[test]
     fn seeds_are_split_normalized_and_deduplicated() {
-        assert_eq!(seeds([" b:7000, a:7000,", "tcp://a:7000"]).unwrap(), ["a:7000", "b:7000"]);
+        assert_eq!(
+            seeds([" b:7000, a:7000,", "tcp://a:7000"]).unwrap(),
+            ["a:7000", "b:7000"]
+        );
         assert!(seeds([" "]).unwrap_err().to_string().contains("no seeds"));
-        assert!(seeds(["10.0.0.1"]).unwrap_err().to_string().contains("port"));
+        assert!(
+            seeds(["10.0.0.1"])
+                .unwrap_err()
+                .to_string()
+                .contains("port")
+        );
     }
 
     #[tokio::test]
@@ -187,8 +233,9 @@ mod tests {
 
     #[tokio::test]
     async fn ipv4_wildcard_with_ipv6_seeds_fails_with_remedy() {
-        let error =
-            advertised_address(([0; 4], 7001).into(), None, &["[::1]:7000".to_owned()]).await.unwrap_err();
+        let error = advertised_address(([0; 4], 7001).into(), None, &["[::1]:7000".to_owned()])
+            .await
+            .unwrap_err();
         assert!(
             error.0.contains("cannot reach [::1]:7000 over IPv4") && error.0.contains("[::]:7001"),
             "{error}"
@@ -197,7 +244,8 @@ mod tests {
 
     #[tokio::test]
     async fn wildcard_listener_advertises_ip_of_route_to_seeds() {
-        let reached = advertised_address(([0; 4], 7001).into(), None, &["localhost:7000".to_owned()]).await;
+        let reached =
+            advertised_address(([0; 4], 7001).into(), None, &["localhost:7000".to_owned()]).await;
         assert_eq!(reached.unwrap().1, "127.0.0.1:7001");
     }
 }

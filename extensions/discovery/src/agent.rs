@@ -78,7 +78,10 @@ impl Agent {
     ) -> Self {
         let me = Record {
             machine: state.machine,
-            version: Version { start: state.start, change: 0 },
+            version: Version {
+                start: state.start,
+                change: 0,
+            },
             endpoint: at.endpoint,
             address: at.address,
             started_at: at.started_at,
@@ -89,10 +92,19 @@ impl Agent {
         let (vote, initial) = (state.vote.clone(), state.initial.clone());
         let mut agent = Self {
             follows_moves: policy.follows_moves,
-            bootstrap: Bootstrap::new(state.machine, profile.expected, policy.voters, vote, initial),
+            bootstrap: Bootstrap::new(
+                state.machine,
+                profile.expected,
+                policy.voters,
+                vote,
+                initial,
+            ),
             gossip: Gossip::new(
                 me,
-                Profile { origin: state.origin.0.unwrap_or_default(), ..profile },
+                Profile {
+                    origin: state.origin.0.unwrap_or_default(),
+                    ..profile
+                },
                 rng.random(),
             ),
             state,
@@ -127,18 +139,22 @@ impl Agent {
 
     /// Sets the machine's zone, unless it has a zone already.
     pub(crate) fn set_default_zone(&mut self, zone: String) {
-        self.gossip.update_profile(|profile| profile.zone = profile.zone.take().or(Some(zone)));
+        self.gossip
+            .update_profile(|profile| profile.zone = profile.zone.take().or(Some(zone)));
     }
 
     /// Tells all machines that this process is about to exit.
     pub(crate) fn announce_departure(&mut self, departure: Departure) {
-        self.gossip.update_profile(|profile| profile.departure = Some(departure));
+        self.gossip
+            .update_profile(|profile| profile.departure = Some(departure));
         self.gossip.broadcast_profile();
     }
 
     /// Returns the reason for which this machine is still waiting to become a member.
     pub(crate) fn wait_reason(&self) -> Option<&str> {
-        self.wait_reason.as_deref().filter(|_| self.needs_membership())
+        self.wait_reason
+            .as_deref()
+            .filter(|_| self.needs_membership())
     }
 
     pub(crate) fn is_assigned(&self) -> bool {
@@ -156,8 +172,11 @@ impl Agent {
     }
 
     pub(crate) fn take_outbox(&mut self) -> Vec<(SocketAddr, Datagram)> {
-        let gossip =
-            self.gossip.take_outbox().into_iter().map(|(to, message)| (to, Datagram::Gossip(message)));
+        let gossip = self
+            .gossip
+            .take_outbox()
+            .into_iter()
+            .map(|(to, message)| (to, Datagram::Gossip(message)));
         self.outbox.extend(gossip);
         std::mem::take(&mut self.outbox)
     }
@@ -171,14 +190,16 @@ impl Agent {
         if let JoinOutcome::Added { node, .. } = outcome {
             self.state.last_node = self.state.last_node.max(node);
         }
-        self.outbox.push((to, Datagram::Joined { machine, outcome }));
+        self.outbox
+            .push((to, Datagram::Joined { machine, outcome }));
     }
 
     /// Updates the membership state of the local node, and gossips a change of `has_left`.
     pub(crate) fn set_presence(&mut self, presence: Presence) {
         self.presence = presence;
         if self.gossip.me().has_left != (presence == Presence::Left) {
-            self.gossip.update_own_record(|me| me.has_left = presence == Presence::Left);
+            self.gossip
+                .update_own_record(|me| me.has_left = presence == Presence::Left);
             self.gossip.broadcast();
         }
     }
@@ -192,7 +213,11 @@ impl Agent {
     /// Returns the time at which [`advance`](Self::advance) must be called next.
     pub(crate) fn wakes_at(&self) -> Duration {
         let next = self.gossip.wakes_at().min(self.hello_at);
-        if self.needs_membership() { next.min(self.poll_at) } else { next }
+        if self.needs_membership() {
+            next.min(self.poll_at)
+        } else {
+            next
+        }
     }
 
     pub(crate) fn advance(&mut self, now: Duration) {
@@ -212,7 +237,11 @@ impl Agent {
 
     /// Sends `Hello` to each seed address without a known live machine.
     fn probe_seeds(&mut self, machines: &[Machine]) {
-        let is_alive = |id| machines.iter().any(|known| known.id == id && known.is_alive());
+        let is_alive = |id| {
+            machines
+                .iter()
+                .any(|known| known.id == id && known.is_alive())
+        };
         for at in self.seeds.unidentified(is_alive) {
             let (peer, record) = (self.gossip.peer().clone(), self.gossip.me().clone());
             self.outbox.push((at, Datagram::Hello { at, peer, record }));
@@ -222,7 +251,8 @@ impl Agent {
     fn bootstrap_or_join(&mut self, now: Duration) {
         let mut alive = self.gossip.machines();
         alive.retain(Machine::is_alive);
-        let is_member = |machine: &&Machine| machine.cluster.is_some() && machine.id != self.state.machine;
+        let is_member =
+            |machine: &&Machine| machine.cluster.is_some() && machine.id != self.state.machine;
         let members: Vec<&Machine> = alive.iter().filter(is_member).collect();
         if members.is_empty() {
             match self.state.initial {
@@ -232,20 +262,28 @@ impl Agent {
         } else if now >= self.request_at {
             self.request_at = now + REQUEST_INTERVAL;
             let leader = self.leader.take();
-            let leader_machine = members.iter().find(|member| leader.is_some() && member.node == leader);
+            let leader_machine = members
+                .iter()
+                .find(|member| leader.is_some() && member.node == leader);
             if let (Some(leader), None) = (leader, leader_machine) {
-                self.wait_reason =
-                    Some(format!("the leader, node {leader}, does not respond to gossip (UDP)"));
+                self.wait_reason = Some(format!(
+                    "the leader, node {leader}, does not respond to gossip (UDP)"
+                ));
             }
             let to = leader_machine.unwrap_or(&members[self.rng.random_range(0..members.len())]);
             if self.state.initial.is_none() {
                 // Ask for the bootstrap decision first, because this machine may be an initial member.
-                self.wait_reason = Some("the members have not admitted this machine yet".to_owned());
+                self.wait_reason =
+                    Some("the members have not admitted this machine yet".to_owned());
                 return self.send(now, vec![(to.id, Message::Ask)], None);
             }
             let (machine, address) = (self.state.machine, self.gossip.me().address.clone());
-            let request =
-                JoinRequest { machine, node: self.node(), address, last_node: self.state.last_node };
+            let request = JoinRequest {
+                machine,
+                node: self.node(),
+                address,
+                last_node: self.state.last_node,
+            };
             self.outbox.push((to.endpoint, Datagram::Join(request)));
         }
     }
@@ -261,13 +299,20 @@ impl Agent {
             address: machine.address.clone(),
             zone: machine.zone().map(str::to_owned),
         };
-        let view = View { candidates: alive.iter().map(candidate).collect(), seeds: self.seeds.clone() };
+        let view = View {
+            candidates: alive.iter().map(candidate).collect(),
+            seeds: self.seeds.clone(),
+        };
         self.wait_reason = view
             .bootstrap_blocker(self.gossip.profile().expected)
             .or_else(|| Some("the machines are about to bootstrap a new cluster".to_owned()));
         let (covered, seeds) = view.seeds.covered(|machine| view.has(machine));
-        self.seeds_covered_since = (covered * 2 > seeds).then(|| self.seeds_covered_since.unwrap_or(now));
-        if self.seeds_covered_since.is_some_and(|since| now >= since + BOOTSTRAP_DELAY) {
+        self.seeds_covered_since =
+            (covered * 2 > seeds).then(|| self.seeds_covered_since.unwrap_or(now));
+        if self
+            .seeds_covered_since
+            .is_some_and(|since| now >= since + BOOTSTRAP_DELAY)
+        {
             let outbox = self.bootstrap.tick(now, &view, self.rng.random());
             self.send(now, outbox, None);
         }
@@ -283,8 +328,11 @@ impl Agent {
         if !self.gossip.profile().bootstraps {
             return Some(NO_BOOTSTRAP.to_owned());
         }
-        let objector =
-            alive.iter().find(|it| it.profile.as_ref().is_some_and(|profile| !profile.bootstraps))?;
+        let objector = alive.iter().find(|it| {
+            it.profile
+                .as_ref()
+                .is_some_and(|profile| !profile.bootstraps)
+        })?;
         Some(format!(
             "the machine at {} waits for an existing cluster (--no-bootstrap), and no member responds",
             objector.address
@@ -295,7 +343,8 @@ impl Agent {
     fn send(&mut self, now: Duration, outbox: Outbox, sender: Option<(MachineId, SocketAddr)>) {
         self.state.vote.clone_from(self.bootstrap.vote());
         if self.state.initial.is_none() && self.bootstrap.decided().is_some() {
-            (self.state.initial, self.request_at) = (self.bootstrap.decided().cloned(), Duration::ZERO);
+            (self.state.initial, self.request_at) =
+                (self.bootstrap.decided().cloned(), Duration::ZERO);
             if self.state.initial_node().is_some() {
                 self.record_beginning(now);
             }
@@ -303,9 +352,12 @@ impl Agent {
         }
         let from = self.state.machine;
         for (to, message) in outbox {
-            let sender = sender.filter(|(machine, _)| *machine == to).map(|(_, endpoint)| endpoint);
+            let sender = sender
+                .filter(|(machine, _)| *machine == to)
+                .map(|(_, endpoint)| endpoint);
             if let Some(endpoint) = sender.or_else(|| self.gossip.endpoint(to)) {
-                self.outbox.push((endpoint, Datagram::Bootstrap { from, to, message }));
+                self.outbox
+                    .push((endpoint, Datagram::Bootstrap { from, to, message }));
             }
         }
     }
@@ -315,7 +367,8 @@ impl Agent {
         let node = self.node();
         let cluster = self.state.initial.as_ref().map(|initial| initial.cluster);
         self.gossip.set_cluster(cluster);
-        self.gossip.update_own_record(|me| (me.node, me.cluster) = (node, node.and(cluster)));
+        self.gossip
+            .update_own_record(|me| (me.node, me.cluster) = (node, node.and(cluster)));
         if self.state.initial_node().is_some() {
             self.gossip.broadcast(); // other machines need a known member to send requests to
         }
@@ -323,10 +376,17 @@ impl Agent {
 
     /// Stores the members' addresses in the persistent state, for the next start.
     fn update_saved_peers(&mut self, machines: &[Machine]) {
-        let Some(cluster) = self.gossip.me().cluster else { return };
+        let Some(cluster) = self.gossip.me().cluster else {
+            return;
+        };
         let mut peers = BTreeMap::from_iter(std::mem::take(&mut self.state.peers));
-        for machine in machines.iter().filter(|machine| machine.cluster == Some(cluster)) {
-            let Some(NodeId(node)) = machine.node else { continue };
+        for machine in machines
+            .iter()
+            .filter(|machine| machine.cluster == Some(cluster))
+        {
+            let Some(NodeId(node)) = machine.node else {
+                continue;
+            };
             self.state.last_node = self.state.last_node.max(node);
             if machine.is_alive() && self.follows_moves {
                 peers.retain(|_, address| *address != machine.address);
@@ -346,7 +406,8 @@ impl Agent {
             Datagram::Hello { at, peer, record } => {
                 self.gossip.add_peer(now, peer, record);
                 let (peer, record) = (self.gossip.peer().clone(), self.gossip.me().clone());
-                self.outbox.push((from, Datagram::Here { at, peer, record }));
+                self.outbox
+                    .push((from, Datagram::Here { at, peer, record }));
             }
             Datagram::Here { at, peer, record } => {
                 self.seeds.record_response(at, record.machine);
@@ -357,9 +418,15 @@ impl Agent {
                 if to != self.state.machine => {}
             // A machine with a log must not take the ID of a new cluster.
             Datagram::Bootstrap { .. } if self.is_adopting() => {}
-            Datagram::Bootstrap { message: Message::Prepare(_) | Message::Accept(..), .. }
-                if !self.gossip.profile().bootstraps && self.state.initial.is_none() => {}
-            Datagram::Bootstrap { from: machine, message, .. } => {
+            Datagram::Bootstrap {
+                message: Message::Prepare(_) | Message::Accept(..),
+                ..
+            } if !self.gossip.profile().bootstraps && self.state.initial.is_none() => {}
+            Datagram::Bootstrap {
+                from: machine,
+                message,
+                ..
+            } => {
                 let outbox = self.bootstrap.receive(machine, message, self.rng.random());
                 self.send(now, outbox, Some((machine, from)));
             }
@@ -367,10 +434,18 @@ impl Agent {
             Datagram::Join(request) if self.gossip.is_foreign_machine(request.machine) => {}
             Datagram::Join(request) => {
                 let last_node = request.last_node.max(self.state.last_node);
-                self.requests.push((from, JoinRequest { last_node, ..request }));
+                self.requests.push((
+                    from,
+                    JoinRequest {
+                        last_node,
+                        ..request
+                    },
+                ));
             }
             Datagram::Joined { outcome, .. } => match outcome {
-                JoinOutcome::Added { node, peers } if !self.is_assigned() && self.state.initial.is_some() => {
+                JoinOutcome::Added { node, peers }
+                    if !self.is_assigned() && self.state.initial.is_some() =>
+                {
                     (self.state.node, self.state.peers) = (Some(node), peers);
                     self.publish_assignment();
                 }
@@ -391,14 +466,30 @@ impl Agent {
     /// Returns this machine's assignment, once it has a node ID.
     pub(crate) fn assignment(&self) -> Option<Assignment> {
         let (node, joins) = (self.node()?, self.state.initial_node().is_none());
-        let initial = self.state.initial.iter().filter(|_| !joins).flat_map(|initial| &initial.members);
-        let initial: Vec<(u64, String)> = (1..).zip(initial.map(|(_, address)| address.clone())).collect();
-        let members =
-            if joins { vec![NodeId(node)] } else { initial.iter().map(|(node, _)| NodeId(*node)).collect() };
+        let initial = self
+            .state
+            .initial
+            .iter()
+            .filter(|_| !joins)
+            .flat_map(|initial| &initial.members);
+        let initial: Vec<(u64, String)> = (1..)
+            .zip(initial.map(|(_, address)| address.clone()))
+            .collect();
+        let members = if joins {
+            vec![NodeId(node)]
+        } else {
+            initial.iter().map(|(node, _)| NodeId(*node)).collect()
+        };
         let alive = self.gossip.machines().into_iter().filter(Machine::is_alive);
-        let alive: Vec<_> = alive.filter_map(|machine| Some((machine.node?.0, machine.address))).collect();
+        let alive: Vec<_> = alive
+            .filter_map(|machine| Some((machine.node?.0, machine.address)))
+            .collect();
         // If moves are not followed, gossip only supplies the addresses that an adopted cluster lacks.
-        let fallback = if self.is_adopted() { alive.clone() } else { Vec::new() };
+        let fallback = if self.is_adopted() {
+            alive.clone()
+        } else {
+            Vec::new()
+        };
         let alive = alive.into_iter().filter(|_| self.follows_moves);
         // Later sources are more recent and take precedence. Each address belongs to a single node.
         let mut peers = BTreeMap::new();
@@ -413,7 +504,12 @@ impl Agent {
             peers.retain(|_, known| *known != address);
             peers.insert(NodeId(node), address);
         }
-        Some(Assignment { node: NodeId(node), members, joins, peers: peers.into_iter().collect() })
+        Some(Assignment {
+            node: NodeId(node),
+            members,
+            joins,
+            peers: peers.into_iter().collect(),
+        })
     }
 }
 
@@ -429,7 +525,10 @@ impl Agent {
 
     /// Returns true if the machine's cluster is not the result of a bootstrap that the machine knows of.
     fn is_adopted(&self) -> bool {
-        self.state.initial.as_ref().is_none_or(|initial| initial.members.is_empty())
+        self.state
+            .initial
+            .as_ref()
+            .is_none_or(|initial| initial.members.is_empty())
     }
 
     fn origin(&self) -> Origin {
@@ -438,13 +537,21 @@ impl Agent {
 
     fn set_origin(&mut self, origin: Origin) {
         self.state.origin.0 = Some(origin);
-        self.gossip.update_profile(|profile| profile.origin = origin);
+        self.gossip
+            .update_profile(|profile| profile.origin = origin);
     }
 
     /// Records that the cluster begins now.
     fn record_beginning(&mut self, now: Duration) {
-        let began_at = self.gossip.me().started_at.saturating_add(now.as_millis() as u64);
-        self.set_origin(Origin { began_at: Some(began_at), ..self.origin() });
+        let began_at = self
+            .gossip
+            .me()
+            .started_at
+            .saturating_add(now.as_millis() as u64);
+        self.set_origin(Origin {
+            began_at: Some(began_at),
+            ..self.origin()
+        });
     }
 
     /// Records the cluster ID that the local node reports.
@@ -453,7 +560,10 @@ impl Agent {
         if known == Some(id) {
             return;
         }
-        self.set_origin(Origin { id: Some(id), ..self.origin() });
+        self.set_origin(Origin {
+            id: Some(id),
+            ..self.origin()
+        });
         // Another ID means that the log was replaced, and the state file was not.
         if (self.is_adopting() || known.is_some())
             && let Some(gossip_id) = self.origin().derived_gossip_id()
@@ -464,7 +574,10 @@ impl Agent {
     }
 
     fn adopt(&mut self, cluster: u64) {
-        let initial = InitialMembers { cluster, members: Vec::new() };
+        let initial = InitialMembers {
+            cluster,
+            members: Vec::new(),
+        };
         self.bootstrap.adopt(initial.clone());
         (self.state.node, self.state.initial) = (self.node(), Some(initial));
         self.publish_assignment();
@@ -476,14 +589,22 @@ impl Agent {
     fn learn_origin(&mut self, machines: &[Machine]) {
         let own = self.origin();
         let origin_of = |machine: &Machine| {
-            Some(machine.profile.as_ref()?.origin).filter(|origin| own.id.is_some() && origin.id == own.id)
+            Some(machine.profile.as_ref()?.origin)
+                .filter(|origin| own.id.is_some() && origin.id == own.id)
         };
-        let began_at = machines.iter().filter_map(|it| origin_of(it)?.began_at).min();
+        let began_at = machines
+            .iter()
+            .filter_map(|it| origin_of(it)?.began_at)
+            .min();
         if began_at.is_some() && began_at != own.began_at {
             self.set_origin(Origin { began_at, ..own });
         }
         if self.gossip.me().cluster == own.derived_gossip_id()
-            && let Some(member) = self.gossip.foreign_machines().iter().find(|it| origin_of(it).is_some())
+            && let Some(member) = self
+                .gossip
+                .foreign_machines()
+                .iter()
+                .find(|it| origin_of(it).is_some())
             && let Some(cluster) = member.cluster
         {
             self.adopt(cluster);

@@ -15,7 +15,9 @@ use crate::seeds::Seeds;
 use crate::zones::spread;
 
 /// A Paxos ballot.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize,
+)]
 pub(crate) struct Ballot {
     round: u64,
     machine: MachineId,
@@ -156,7 +158,10 @@ impl Bootstrap {
             (self.is_preempted, self.backoff_until) =
                 (false, now + BACKOFF_MAX * (random % 100) as u32 / 100);
         }
-        let oldest = view.candidates.iter().min_by_key(|candidate| (candidate.started_at, candidate.machine));
+        let oldest = view
+            .candidates
+            .iter()
+            .min_by_key(|candidate| (candidate.started_at, candidate.machine));
         let is_oldest = oldest.is_some_and(|oldest| oldest.machine == self.me);
         match &mut self.proposal {
             _ if self.decided.is_some() => Vec::new(),
@@ -185,11 +190,17 @@ impl Bootstrap {
             self.ballot_timeout =
                 Backoff::new(BALLOT_TIMEOUT, BALLOT_TIMEOUT * 16).after(self.ballot_timeout);
         }
-        let ballot = Ballot { round: self.vote.promised.round.saturating_add(1), machine: self.me };
+        let ballot = Ballot {
+            round: self.vote.promised.round.saturating_add(1),
+            machine: self.me,
+        };
         self.vote.promised = ballot;
         let proposal = Proposal {
             ballot,
-            awaits_zones: view.candidates.iter().any(|candidate| candidate.zone.is_some()),
+            awaits_zones: view
+                .candidates
+                .iter()
+                .any(|candidate| candidate.zone.is_some()),
             view,
             began_at: now,
             resend_at: now + RESEND_INTERVAL,
@@ -219,22 +230,35 @@ impl Bootstrap {
                 Message::Promise(ballot, self.vote.accepted.clone())
             }
             (Message::Accept(ballot, members), None) if ballot >= self.vote.promised => {
-                self.vote = Vote { promised: ballot, accepted: Some((ballot, members)) };
+                self.vote = Vote {
+                    promised: ballot,
+                    accepted: Some((ballot, members)),
+                };
                 Message::Accepted(ballot)
             }
-            (Message::Prepare(_) | Message::Accept(..), None) => Message::Outdated(self.vote.promised),
+            (Message::Prepare(_) | Message::Accept(..), None) => {
+                Message::Outdated(self.vote.promised)
+            }
             (Message::Promise(ballot, accepted), _) => {
-                let Some(proposal) = self.proposal_at(ballot) else { return Vec::new() };
+                let Some(proposal) = self.proposal_at(ballot) else {
+                    return Vec::new();
+                };
                 proposal.promises.insert(from, accepted);
                 return self.on_promise(random);
             }
             (Message::Accepted(ballot), _) => {
-                let Some(proposal) = self.proposal_at(ballot) else { return Vec::new() };
+                let Some(proposal) = self.proposal_at(ballot) else {
+                    return Vec::new();
+                };
                 proposal.accepted.insert(from);
                 return self.on_accepted();
             }
             (Message::Outdated(ballot), _) => {
-                if self.proposal.as_ref().is_some_and(|proposal| proposal.ballot < ballot) {
+                if self
+                    .proposal
+                    .as_ref()
+                    .is_some_and(|proposal| proposal.ballot < ballot)
+                {
                     (self.proposal, self.is_preempted) = (None, true);
                 }
                 // Make the next ballot higher than every ballot seen so far.
@@ -246,26 +270,47 @@ impl Bootstrap {
     }
 
     fn proposal_at(&mut self, ballot: Ballot) -> Option<&mut Proposal> {
-        self.proposal.as_mut().filter(|proposal| proposal.ballot == ballot)
+        self.proposal
+            .as_mut()
+            .filter(|proposal| proposal.ballot == ballot)
     }
 
     /// Starts phase 2 once a quorum has promised. Proposes the value accepted with the highest ballot, or else the best candidates
     /// that have promised.
     fn on_promise(&mut self, random: u64) -> Outbox {
-        let Some(proposal) = &mut self.proposal else { return Vec::new() };
+        let Some(proposal) = &mut self.proposal else {
+            return Vec::new();
+        };
         let includes = |machine| proposal.promises.contains_key(&machine);
         let is_due = proposal.value.is_none() && proposal.ballot >= self.vote.promised;
-        if !is_due || !is_quorum(self.expected, &proposal.view.seeds, includes, proposal.promises.len()) {
-            return Vec::new();
-        }
-        if proposal.awaits_zones
-            && !proposal.view.best(self.voters, |_| true).iter().all(|it| includes(it.machine))
+        if !is_due
+            || !is_quorum(
+                self.expected,
+                &proposal.view.seeds,
+                includes,
+                proposal.promises.len(),
+            )
         {
             return Vec::new();
         }
-        let accepted = proposal.promises.values().flatten().max_by_key(|(ballot, _)| *ballot);
-        let value =
-            accepted.map_or_else(|| proposal.new_members(self.voters, random), |(_, value)| value.clone());
+        if proposal.awaits_zones
+            && !proposal
+                .view
+                .best(self.voters, |_| true)
+                .iter()
+                .all(|it| includes(it.machine))
+        {
+            return Vec::new();
+        }
+        let accepted = proposal
+            .promises
+            .values()
+            .flatten()
+            .max_by_key(|(ballot, _)| *ballot);
+        let value = accepted.map_or_else(
+            || proposal.new_members(self.voters, random),
+            |(_, value)| value.clone(),
+        );
         proposal.value = Some(value.clone());
         self.vote.accepted = Some((proposal.ballot, value));
         proposal.accepted.insert(self.me);
@@ -276,13 +321,25 @@ impl Bootstrap {
 
     /// Decides the value once a quorum has accepted it, and returns the `Decided` messages.
     fn on_accepted(&mut self) -> Outbox {
-        let Some(proposal) = &self.proposal else { return Vec::new() };
+        let Some(proposal) = &self.proposal else {
+            return Vec::new();
+        };
         let includes = |machine| proposal.accepted.contains(&machine);
-        if !is_quorum(self.expected, &proposal.view.seeds, includes, proposal.accepted.len()) {
+        if !is_quorum(
+            self.expected,
+            &proposal.view.seeds,
+            includes,
+            proposal.accepted.len(),
+        ) {
             return Vec::new();
         }
-        let Some(value) = proposal.value.clone() else { return Vec::new() };
-        let others = proposal.others().map(|machine| (machine, Message::Decided(value.clone()))).collect();
+        let Some(value) = proposal.value.clone() else {
+            return Vec::new();
+        };
+        let others = proposal
+            .others()
+            .map(|machine| (machine, Message::Decided(value.clone())))
+            .collect();
         self.decided = Some(value);
         self.proposal = None;
         others
@@ -291,7 +348,11 @@ impl Bootstrap {
 
 impl Proposal {
     fn others(&self) -> impl Iterator<Item = MachineId> {
-        let candidates = self.view.candidates.iter().map(|candidate| candidate.machine);
+        let candidates = self
+            .view
+            .candidates
+            .iter()
+            .map(|candidate| candidate.machine);
         candidates.filter(|machine| *machine != self.ballot.machine)
     }
 
@@ -300,7 +361,9 @@ impl Proposal {
         let message = self
             .value
             .clone()
-            .map_or(Message::Prepare(self.ballot), |value| Message::Accept(self.ballot, value));
+            .map_or(Message::Prepare(self.ballot), |value| {
+                Message::Accept(self.ballot, value)
+            });
         let has_responded = |machine: &MachineId| match self.value {
             None => self.promises.contains_key(machine),
             Some(_) => self.accepted.contains(machine),
@@ -312,30 +375,46 @@ impl Proposal {
     }
 
     fn new_members(&self, voters: usize, random: u64) -> InitialMembers {
-        let members = self.view.best(voters, |machine| self.promises.contains_key(&machine)).into_iter();
-        let members = members.map(|candidate| (candidate.machine, candidate.address.clone())).collect();
-        InitialMembers { cluster: random, members }
+        let members = self
+            .view
+            .best(voters, |machine| self.promises.contains_key(&machine))
+            .into_iter();
+        let members = members
+            .map(|candidate| (candidate.machine, candidate.address.clone()))
+            .collect();
+        InitialMembers {
+            cluster: random,
+            members,
+        }
     }
 }
 
 impl View {
     /// Chooses up to `voters` of the eligible candidates: from as many zones as possible, and otherwise those with the longest uptime.
     fn best(&self, voters: usize, is_eligible: impl Fn(MachineId) -> bool) -> Vec<&Candidate> {
-        let mut candidates: Vec<&Candidate> =
-            self.candidates.iter().filter(|it| is_eligible(it.machine)).collect();
+        let mut candidates: Vec<&Candidate> = self
+            .candidates
+            .iter()
+            .filter(|it| is_eligible(it.machine))
+            .collect();
         candidates.sort_by_key(|candidate| (candidate.started_at, candidate.machine));
         spread(candidates, voters, |candidate| candidate.zone.as_deref())
     }
 
     pub(crate) fn has(&self, machine: MachineId) -> bool {
-        self.candidates.iter().any(|candidate| candidate.machine == machine)
+        self.candidates
+            .iter()
+            .any(|candidate| candidate.machine == machine)
     }
 
     /// Returns the reason for which no cluster can be bootstrapped yet, if any.
     pub(crate) fn bootstrap_blocker(&self, expected: usize) -> Option<String> {
-        let (found, (covered_count, seeds)) = (self.candidates.len(), self.seeds.covered(|it| self.has(it)));
+        let (found, (covered_count, seeds)) =
+            (self.candidates.len(), self.seeds.covered(|it| self.has(it)));
         if found < expected {
-            Some(format!("{found} of {expected} expected machines were found"))
+            Some(format!(
+                "{found} of {expected} expected machines were found"
+            ))
         } else if covered_count * 2 <= seeds {
             Some(format!(
                 "machines respond at {covered_count} of the {seeds} seeds, and more than half are needed"
@@ -347,7 +426,12 @@ impl View {
 }
 
 /// Returns true if the `count` machines for which `includes` is true form a quorum.
-fn is_quorum(expected: usize, seeds: &Seeds, includes: impl Fn(MachineId) -> bool, count: usize) -> bool {
+fn is_quorum(
+    expected: usize,
+    seeds: &Seeds,
+    includes: impl Fn(MachineId) -> bool,
+    count: usize,
+) -> bool {
     let (covered, seeds) = seeds.covered(includes);
     count >= expected && covered * 2 > seeds
 }

@@ -58,7 +58,10 @@ pub(crate) struct JoinRequest {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum JoinOutcome {
     /// The machine is a member with the ID `node`. `peers` lists all members with their addresses.
-    Added { node: u64, peers: Vec<(u64, String)> },
+    Added {
+        node: u64,
+        peers: Vec<(u64, String)>,
+    },
     /// The request must go to `leader`. Only the leader adds machines, so that node IDs are unique.
     Redirect { leader: u64 },
     /// The machine must retry later, for the given reason.
@@ -81,7 +84,10 @@ pub(crate) struct Cipher {
 
 impl Cipher {
     pub(crate) fn new(cluster: &str, secret: Option<&Secret>) -> Self {
-        Self { purpose: format!("quorate discovery of {cluster}"), secret: secret.cloned() }
+        Self {
+            purpose: format!("quorate discovery of {cluster}"),
+            secret: secret.cloned(),
+        }
     }
 
     /// Returns the cipher of each accepted secret, beginning with the current secret.
@@ -90,7 +96,8 @@ impl Cipher {
             Some(secret) => secret.derive_accepted(&self.purpose),
             None => vec![Secret::public(&self.purpose)],
         };
-        keys.into_iter().map(|key| XChaCha20Poly1305::new(&key.into()))
+        keys.into_iter()
+            .map(|key| XChaCha20Poly1305::new(&key.into()))
     }
 
     /// Encodes and encrypts `datagram`. Returns `None` if the system has no source of randomness.
@@ -98,15 +105,20 @@ impl Cipher {
         let mut nonce = [0; NONCE_BYTES];
         getrandom::fill(&mut nonce).ok()?;
         let body = postcard::to_stdvec(datagram).ok()?;
-        let ciphertext = self.accepted().next()?.encrypt(&XNonce::from(nonce), &*body).ok()?;
+        let ciphertext = self
+            .accepted()
+            .next()?
+            .encrypt(&XNonce::from(nonce), &*body)
+            .ok()?;
         Some([&nonce[..], &ciphertext].concat())
     }
 
     /// Decrypts and decodes a datagram. Returns `None` if the cluster name or secret differs, or the bytes are not a valid datagram.
     pub(crate) fn decrypt(&self, ciphertext: &[u8]) -> Option<Datagram> {
         let (nonce, ciphertext) = ciphertext.split_first_chunk::<NONCE_BYTES>()?;
-        let body =
-            self.accepted().find_map(|cipher| cipher.decrypt(&XNonce::from(*nonce), ciphertext).ok())?;
+        let body = self
+            .accepted()
+            .find_map(|cipher| cipher.decrypt(&XNonce::from(*nonce), ciphertext).ok())?;
         postcard::from_bytes(&body).ok()
     }
 }
@@ -118,16 +130,21 @@ mod tests {
     #[test]
     fn rotation_keeps_neighbouring_steps_compatible() {
         let (old, new): (&[u8], &[u8]) = (&[1; 32], &[2; 32]);
-        let ciphers = [(old, &[][..]), (old, &[new]), (new, &[old]), (new, &[])].map(|(current, further)| {
-            let secret = Secret::new([0; 32]).unwrap();
-            let cipher = Cipher::new("orders", Some(&secret));
-            secret.replace(current, further).unwrap();
-            cipher
-        });
-        let datagram =
-            Datagram::Joined { machine: MachineId(4), outcome: JoinOutcome::Redirect { leader: 5 } };
+        let ciphers =
+            [(old, &[][..]), (old, &[new]), (new, &[old]), (new, &[])].map(|(current, further)| {
+                let secret = Secret::new([0; 32]).unwrap();
+                let cipher = Cipher::new("orders", Some(&secret));
+                secret.replace(current, further).unwrap();
+                cipher
+            });
+        let datagram = Datagram::Joined {
+            machine: MachineId(4),
+            outcome: JoinOutcome::Redirect { leader: 5 },
+        };
         let arrives = |from: usize, to: usize| {
-            ciphers[to].decrypt(&ciphers[from].encrypt(&datagram).unwrap()).is_some()
+            ciphers[to]
+                .decrypt(&ciphers[from].encrypt(&datagram).unwrap())
+                .is_some()
         };
         assert!((0..3).all(|step| arrives(step, step + 1) && arrives(step + 1, step)));
         assert!(!arrives(0, 3) && !arrives(3, 0));
@@ -136,13 +153,22 @@ mod tests {
     #[test]
     fn decrypt_requires_same_name_secret_and_intact_bytes() {
         let secret = Secret::new([7; 32]).unwrap();
-        let datagram =
-            Datagram::Joined { machine: MachineId(4), outcome: JoinOutcome::Redirect { leader: 5 } };
+        let datagram = Datagram::Joined {
+            machine: MachineId(4),
+            outcome: JoinOutcome::Redirect { leader: 5 },
+        };
         let cipher = Cipher::new("orders", Some(&secret));
         let encrypted = cipher.encrypt(&datagram).unwrap();
         assert_eq!(cipher.decrypt(&encrypted), Some(datagram.clone()));
-        assert_ne!(cipher.encrypt(&datagram).unwrap(), encrypted, "each encryption uses a new nonce");
-        for other in [Cipher::new("orders", None), Cipher::new("others", Some(&secret))] {
+        assert_ne!(
+            cipher.encrypt(&datagram).unwrap(),
+            encrypted,
+            "each encryption uses a new nonce"
+        );
+        for other in [
+            Cipher::new("orders", None),
+            Cipher::new("others", Some(&secret)),
+        ] {
             assert_eq!(other.decrypt(&encrypted), None);
         }
         for at in 0..encrypted.len() {

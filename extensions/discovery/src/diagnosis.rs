@@ -26,10 +26,18 @@ pub(crate) struct Debounce {
 
 impl Debounce {
     pub(crate) fn lasting(&mut self, now: Duration, mut current: Vec<Condition>) -> Vec<Condition> {
-        let since =
-            |it: &Condition| (it.subject.clone(), self.since.get(&it.subject).copied().unwrap_or(now));
+        let since = |it: &Condition| {
+            (
+                it.subject.clone(),
+                self.since.get(&it.subject).copied().unwrap_or(now),
+            )
+        };
         self.since = current.iter().map(since).collect();
-        current.retain(|it| self.since.get(&it.subject).is_some_and(|since| now >= *since + REPORT_AFTER));
+        current.retain(|it| {
+            self.since
+                .get(&it.subject)
+                .is_some_and(|since| now >= *since + REPORT_AFTER)
+        });
         current
     }
 }
@@ -49,8 +57,12 @@ pub(crate) fn conditions(agent: &Agent, seeds: &[SeedName]) -> Vec<Condition> {
     let mut conditions = other_clusters(agent, &machines);
     conditions.extend(differing_settings(agent, &machines));
     if !agent.seeds().has_any_machine() {
-        let cause = format!("new machines cannot find the cluster, because {}", silent_seeds(agent, seeds));
-        let remedy = "give all machines seeds at which members run, such as a DNS name for all machines";
+        let cause = format!(
+            "new machines cannot find the cluster, because {}",
+            silent_seeds(agent, seeds)
+        );
+        let remedy =
+            "give all machines seeds at which members run, such as a DNS name for all machines";
         conditions.push(Condition::warning(ProblemKind::Discovery, cause, remedy).subject("seeds"));
     }
     conditions
@@ -59,19 +71,34 @@ pub(crate) fn conditions(agent: &Agent, seeds: &[SeedName]) -> Vec<Condition> {
 /// Returns what the machine waits for, with the remedy, or `None` if the machine is a member.
 ///
 /// `rejected` is the source of a recent datagram that could not be decrypted.
-pub(crate) fn waiting_for(agent: &Agent, seeds: &[SeedName], rejected: Option<SocketAddr>) -> Option<String> {
+pub(crate) fn waiting_for(
+    agent: &Agent,
+    seeds: &[SeedName],
+    rejected: Option<SocketAddr>,
+) -> Option<String> {
     let mut parts = vec![agent.wait_reason()?.to_owned()];
     let mut machines = agent.gossip().machines();
     machines.retain(Machine::is_alive);
     let me = agent.gossip().me().machine;
-    if !machines.iter().any(|it| it.cluster.is_some() && it.id != me) {
+    if !machines
+        .iter()
+        .any(|it| it.cluster.is_some() && it.id != me)
+    {
         parts.push(silent_seeds(agent, seeds));
-        if agent.seeds().silent().any(|(_, addresses)| !addresses.is_empty()) {
+        if agent
+            .seeds()
+            .silent()
+            .any(|(_, addresses)| !addresses.is_empty())
+        {
             parts.push(format!("start the machines there; if they run, {OPEN_UDP}"));
         }
     }
-    parts.extend(rejected.map(|from| format!("the machine at {from} has another cluster name or secret")));
-    parts.extend(differing_settings(agent, &machines).map(|it| format!("{}; {}", it.cause, it.remedy)));
+    parts.extend(
+        rejected.map(|from| format!("the machine at {from} has another cluster name or secret")),
+    );
+    parts.extend(
+        differing_settings(agent, &machines).map(|it| format!("{}; {}", it.cause, it.remedy)),
+    );
     parts.retain(|part| !part.is_empty());
     Some(parts.join("; "))
 }
@@ -80,15 +107,33 @@ pub(crate) fn waiting_for(agent: &Agent, seeds: &[SeedName], rejected: Option<So
 fn silent_seeds(agent: &Agent, names: &[SeedName]) -> String {
     let (mut silent, mut unresolved, mut unusable) = (Vec::new(), Vec::new(), Vec::new());
     for (seed, addresses) in agent.seeds().silent() {
-        let Some(SeedName { name, has_other_ip_version }) = names.get(seed) else { continue };
+        let Some(SeedName {
+            name,
+            has_other_ip_version,
+        }) = names.get(seed)
+        else {
+            continue;
+        };
         if addresses.is_empty() {
-            if *has_other_ip_version { &mut unusable } else { &mut unresolved }.push(name.clone());
+            if *has_other_ip_version {
+                &mut unusable
+            } else {
+                &mut unresolved
+            }
+            .push(name.clone());
         }
-        let describe = |at: String| if at == *name { at } else { format!("{at} ({name})") };
+        let describe = |at: String| {
+            if at == *name {
+                at
+            } else {
+                format!("{at} ({name})")
+            }
+        };
         silent.extend(addresses.iter().map(SocketAddr::to_string).map(describe));
     }
     let parts = [
-        (!silent.is_empty()).then(|| format!("no machine responds to gossip (UDP) at {}", list(&silent))),
+        (!silent.is_empty())
+            .then(|| format!("no machine responds to gossip (UDP) at {}", list(&silent))),
         (!unresolved.is_empty()).then(|| format!("DNS has no address for {}", list(&unresolved))),
         (!unusable.is_empty()).then(|| other_ip_version(&unusable, agent.gossip().me().endpoint)),
     ];
@@ -97,7 +142,11 @@ fn silent_seeds(agent: &Agent, names: &[SeedName]) -> String {
 
 /// Explains that a socket bound to `local` cannot reach `seeds`, with the remedy.
 pub(crate) fn other_ip_version(seeds: &[String], local: SocketAddr) -> String {
-    let (own, other, wildcard) = if local.is_ipv4() { (4, 6, "[::]") } else { (6, 4, "0.0.0.0") };
+    let (own, other, wildcard) = if local.is_ipv4() {
+        (4, 6, "[::]")
+    } else {
+        (6, 4, "0.0.0.0")
+    };
     format!(
         "gossip (UDP) cannot reach {} over IPv{own}; listen for members on an IPv{other} address, such as {wildcard}:{}, or give \
          IPv{own} seeds",
@@ -108,19 +157,30 @@ pub(crate) fn other_ip_version(seeds: &[String], local: SocketAddr) -> String {
 
 /// Returns a condition for each other cluster of the same name that has a live machine.
 fn other_clusters(agent: &Agent, machines: &[Machine]) -> Vec<Condition> {
-    let Some(gossip_id) = agent.gossip().me().cluster else { return Vec::new() };
+    let Some(gossip_id) = agent.gossip().me().cluster else {
+        return Vec::new();
+    };
     let own = Cluster::of(gossip_id, machines);
     let mut foreign = agent.gossip().foreign_machines();
     foreign.retain(Machine::is_alive);
-    let gossip_ids: BTreeSet<u64> = foreign.iter().filter_map(|machine| machine.cluster).collect();
+    let gossip_ids: BTreeSet<u64> = foreign
+        .iter()
+        .filter_map(|machine| machine.cluster)
+        .collect();
     let mismatch = |gossip_id| {
         let other = Cluster::of(gossip_id, &foreign);
         let age = match own.began_at.zip(other.began_at) {
             Some((own, other)) if other >= own => {
-                format!("The other cluster is newer, by {}", approximate(Duration::from_millis(other - own)))
+                format!(
+                    "The other cluster is newer, by {}",
+                    approximate(Duration::from_millis(other - own))
+                )
             }
             Some((own, other)) => {
-                format!("This cluster is newer, by {}", approximate(Duration::from_millis(own - other)))
+                format!(
+                    "This cluster is newer, by {}",
+                    approximate(Duration::from_millis(own - other))
+                )
             }
             None => "It is unknown which cluster is newer".to_owned(),
         };
@@ -144,19 +204,32 @@ struct Cluster {
 
 impl Cluster {
     fn of(gossip_id: u64, machines: &[Machine]) -> Self {
-        let members = || machines.iter().filter(|machine| machine.cluster == Some(gossip_id));
+        let members = || {
+            machines
+                .iter()
+                .filter(|machine| machine.cluster == Some(gossip_id))
+        };
         let origins = || members().filter_map(|machine| Some(machine.profile.as_ref()?.origin));
         let id = origins()
             .find_map(|origin| origin.id)
             .map_or("an unknown ID".to_owned(), |id| format!("the ID {id}"));
         let start = match origins().find_map(|origin| origin.derived_gossip_id()) {
-            Some(derived) if derived == gossip_id => ", and began with existing data, such as a backup",
+            Some(derived) if derived == gossip_id => {
+                ", and began with existing data, such as a backup"
+            }
             Some(_) => ", and began empty",
             None => "",
         };
-        let addresses: BTreeSet<String> = members().map(|machine| machine.address.clone()).collect();
-        let description = format!("has {id}, runs at {}{start}", list(&Vec::from_iter(addresses)));
-        Self { description, began_at: origins().filter_map(|origin| origin.began_at).min() }
+        let addresses: BTreeSet<String> =
+            members().map(|machine| machine.address.clone()).collect();
+        let description = format!(
+            "has {id}, runs at {}{start}",
+            list(&Vec::from_iter(addresses))
+        );
+        Self {
+            description,
+            began_at: origins().filter_map(|origin| origin.began_at).min(),
+        }
     }
 }
 
@@ -164,10 +237,17 @@ impl Cluster {
 fn differing_settings(agent: &Agent, machines: &[Machine]) -> Option<Condition> {
     let mut addresses: BTreeMap<(usize, usize), Vec<String>> = BTreeMap::new();
     for machine in machines {
-        let Some(profile) = &machine.profile else { continue };
-        addresses.entry((profile.expected, profile.voters)).or_default().push(machine.address.clone());
+        let Some(profile) = &machine.profile else {
+            continue;
+        };
+        addresses
+            .entry((profile.expected, profile.voters))
+            .or_default()
+            .push(machine.address.clone());
     }
-    let ((expected, voters), at) = addresses.iter().max_by_key(|(_, addresses)| addresses.len())?;
+    let ((expected, voters), at) = addresses
+        .iter()
+        .max_by_key(|(_, addresses)| addresses.len())?;
     let own = agent.gossip().profile();
     let cause = format!(
         "this machine has the settings expect {} and voters {}, but the machines at {} have expect {expected} and voters {voters}",

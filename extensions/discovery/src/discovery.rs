@@ -81,8 +81,14 @@ impl DiscoveryConfig {
         directory: impl AsRef<Path>,
     ) -> Result<Discovery, DiscoveryError> {
         self.check()?;
-        if self.zone.as_ref().is_some_and(|zone| zone.len() > ZONE_BYTES_MAX) {
-            return Err(DiscoveryError(format!("the zone is too long; use at most {ZONE_BYTES_MAX} bytes")));
+        if self
+            .zone
+            .as_ref()
+            .is_some_and(|zone| zone.len() > ZONE_BYTES_MAX)
+        {
+            return Err(DiscoveryError(format!(
+                "the zone is too long; use at most {ZONE_BYTES_MAX} bytes"
+            )));
         }
         let seeds = addresses::seeds(seeds)?;
         let listen: Address = listen.to_string().parse()?;
@@ -91,7 +97,9 @@ impl DiscoveryConfig {
                 "cannot receive datagrams at {listen}: {error}; check whether another process uses the port"
             ))
         };
-        let socket = UdpSocket::bind(listen.to_string()).await.map_err(bind_error)?;
+        let socket = UdpSocket::bind(listen.to_string())
+            .await
+            .map_err(bind_error)?;
         let local = socket.local_addr().map_err(bind_error)?;
         let (endpoint, address) =
             addresses::advertised_address(local, self.advertised.as_deref(), &seeds).await?;
@@ -101,7 +109,9 @@ impl DiscoveryConfig {
             );
         }
         let (file, state) = open(cluster.to_owned(), directory.as_ref().to_owned(), &self).await?;
-        let started_at = SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as u64);
+        let started_at = SystemTime::UNIX_EPOCH
+            .elapsed()
+            .map_or(0, |since| since.as_millis() as u64);
         let profile = self.profile();
         let policy = Policy {
             voters: profile.voters,
@@ -110,16 +120,30 @@ impl DiscoveryConfig {
         };
         let agent = Agent::new(
             state,
-            Location { endpoint, address, started_at },
+            Location {
+                endpoint,
+                address,
+                started_at,
+            },
             Seeds::new(seeds.len()),
             profile,
             policy,
             StdRng::seed_from_u64(random_u64()?),
         );
-        let driver = Driver::new(agent, socket, Cipher::new(cluster, self.secret.as_ref()), file, &seeds);
+        let driver = Driver::new(
+            agent,
+            socket,
+            Cipher::new(cluster, self.secret.as_ref()),
+            file,
+            &seeds,
+        );
         let (assigned, machines) = (driver.assigned.subscribe(), driver.machines.subscribe());
-        let (conditions, waiting_for) = (driver.conditions.subscribe(), driver.waiting_for.subscribe());
-        let ((commands, command_receiver), mut tasks) = (mpsc::channel(REQUESTS_MAX), JoinSet::new());
+        let (conditions, waiting_for) = (
+            driver.conditions.subscribe(),
+            driver.waiting_for.subscribe(),
+        );
+        let ((commands, command_receiver), mut tasks) =
+            (mpsc::channel(REQUESTS_MAX), JoinSet::new());
         let failed = driver.assigned.clone();
         tasks.spawn(driver.run(command_receiver, cluster.to_owned()));
         for (seed, name) in seeds.into_iter().enumerate() {
@@ -127,7 +151,11 @@ impl DiscoveryConfig {
         }
         let (cluster, mut supervisor) = (cluster.to_owned(), JoinSet::new());
         supervisor.spawn(supervise(tasks, failed));
-        let departure = if self.leave_on_stop { Departure::Leaving } else { Departure::Stopping };
+        let departure = if self.leave_on_stop {
+            Departure::Leaving
+        } else {
+            Departure::Stopping
+        };
         Ok(Discovery(Arc::new(Shared {
             cluster,
             assigned,
@@ -146,7 +174,10 @@ impl DiscoveryConfig {
             demotes: self.voters.is_some(),
             bootstraps: self.bootstrap,
             zone: self.zone.clone(),
-            ..Profile::new(self.expected, self.voters.unwrap_or(self.expected.min(self.voters_max)))
+            ..Profile::new(
+                self.expected,
+                self.voters.unwrap_or(self.expected.min(self.voters_max)),
+            )
         }
     }
 }
@@ -166,8 +197,8 @@ impl Discovery {
             let members = self.current_assignment().await?.peers.len();
             let is_live_member = |machine: &&Machine| machine.node.is_some() && machine.is_alive();
             let mut machines = self.0.machines.clone();
-            let all_found =
-                machines.wait_for(|machines| machines.iter().filter(is_live_member).count() >= members);
+            let all_found = machines
+                .wait_for(|machines| machines.iter().filter(is_live_member).count() >= members);
             let _ = timeout(GOSSIP_TIMEOUT, all_found).await;
         }
         self.current_assignment().await
@@ -207,15 +238,34 @@ impl Discovery {
     /// is logged with its reason. A panic in discovery stops the node.
     pub async fn follow<S: StateMachine, D>(&self, node: &Node<S, D>) {
         let (requests, request_receiver) = mpsc::channel(REQUESTS_MAX);
-        let Shared { assigned, machines, commands, policy, .. } = &*self.0;
-        let task = Task::new(node.of_any_engine(), machines.clone(), commands.clone(), *policy);
-        let (check, assigned) = (report_conditions(node, self.0.conditions.clone()), assigned.clone());
+        let Shared {
+            assigned,
+            machines,
+            commands,
+            policy,
+            ..
+        } = &*self.0;
+        let task = Task::new(
+            node.of_any_engine(),
+            machines.clone(),
+            commands.clone(),
+            *policy,
+        );
+        let (check, assigned) = (
+            report_conditions(node, self.0.conditions.clone()),
+            assigned.clone(),
+        );
         tokio::spawn(async move {
             let _check = check;
             task.run(request_receiver, assigned).await;
         });
         let _ = commands.send(Command::Follow(requests)).await;
-        if let Some(zone) = node.health_report().await.ok().and_then(|report| report.zone) {
+        if let Some(zone) = node
+            .health_report()
+            .await
+            .ok()
+            .and_then(|report| report.zone)
+        {
             let _ = commands.send(Command::Zone(zone)).await;
         }
     }
@@ -227,23 +277,32 @@ impl Discovery {
     /// changes, so the call suits a restart as well as a replacement. With [`DiscoveryConfig::leave_on_stop`], a node without a vote is
     /// also removed.
     pub async fn prepare_stop<S: StateMachine, D>(&self, node: &Node<S, D>) {
-        let Shared { commands, machines, departure, .. } = &*self.0;
+        let Shared {
+            commands,
+            machines,
+            departure,
+            ..
+        } = &*self.0;
         let prepare = async {
             let mut announcements = 0;
-            while announcements < ANNOUNCEMENTS_MIN || awaits_handover(&node.status(), &machines.borrow()) {
+            while announcements < ANNOUNCEMENTS_MIN
+                || awaits_handover(&node.status(), &machines.borrow())
+            {
                 let _ = commands.send(Command::Depart(*departure)).await;
                 announcements += 1;
                 sleep(ANNOUNCE_INTERVAL).await;
             }
             let status = node.status();
-            let is_learner =
-                status.membership.learners().contains(&status.node) && !status.membership.is_joint();
+            let is_learner = status.membership.learners().contains(&status.node)
+                && !status.membership.is_joint();
             if *departure == Departure::Leaving && is_learner && reaches_quorum(&status) {
                 // After a failure, the leader removes the node once the process has exited.
                 let _ = self.leave(node).await;
             }
         };
-        if timeout(STOP_TIMEOUT, prepare).await.is_err() && node.status().membership.is_voter(node.id()) {
+        if timeout(STOP_TIMEOUT, prepare).await.is_err()
+            && node.status().membership.is_voter(node.id())
+        {
             node.warn(format!(
                 "this node stops as a voter, because no standby has taken its vote within {} s; stop no other voter until the cluster \
                  tolerates a failure again",
@@ -272,7 +331,9 @@ async fn supervise(mut tasks: JoinSet<()>, assigned: watch::Sender<AssignmentSta
         if let Err(error) = ended
             && error.is_panic()
         {
-            assigned.send_modify(|assigned| *assigned = Err(DiscoveryError(format!("discovery: {error}"))));
+            assigned.send_modify(|assigned| {
+                *assigned = Err(DiscoveryError(format!("discovery: {error}")))
+            });
             return;
         }
     }
@@ -301,7 +362,10 @@ async fn open(
         let (file, state) = StateFile::open(&directory, owner_only)?;
         let mut state = match state {
             Some(state) => state,
-            None => State { machine: MachineId(random_u64()?), ..State::default() },
+            None => State {
+                machine: MachineId(random_u64()?),
+                ..State::default()
+            },
         };
         let logged_node = match node_of_log(&cluster, &directory) {
             // The node reports the fault of its log, and may be able to repair it.
@@ -312,14 +376,18 @@ async fn open(
             state = state.with_log_of(node);
         }
         state.start = state.start.saturating_add(1);
-        file.save(&state).map_err(|error| DiscoveryError::of_file(file.path(), &error))?;
+        file.save(&state)
+            .map_err(|error| DiscoveryError::of_file(file.path(), &error))?;
         Ok((file, state))
     });
-    opened.await.map_err(|error| DiscoveryError(error.to_string()))?
+    opened
+        .await
+        .map_err(|error| DiscoveryError(error.to_string()))?
 }
 
 fn random_u64() -> Result<u64, DiscoveryError> {
-    getrandom::u64().map_err(|_| DiscoveryError("the system has no source of randomness".to_owned()))
+    getrandom::u64()
+        .map_err(|_| DiscoveryError("the system has no source of randomness".to_owned()))
 }
 
 #[cfg(test)]
@@ -340,13 +408,27 @@ mod tests {
             panic!("on purpose");
         });
         tokio::spawn(supervise(tasks, failed));
-        let (machines, policy) =
-            (watch::channel(Vec::new()).1, Policy { voters: 1, replace_after: None, follows_moves: true });
-        tokio::spawn(
-            Task::new(node.of_any_engine(), machines, commands, policy).run(request_receiver, assigned),
+        let (machines, policy) = (
+            watch::channel(Vec::new()).1,
+            Policy {
+                voters: 1,
+                replace_after: None,
+                follows_moves: true,
+            },
         );
-        let ended = timeout(Duration::from_secs(60), node.run_until(std::future::pending::<()>())).await;
+        tokio::spawn(
+            Task::new(node.of_any_engine(), machines, commands, policy)
+                .run(request_receiver, assigned),
+        );
+        let ended = timeout(
+            Duration::from_secs(60),
+            node.run_until(std::future::pending::<()>()),
+        )
+        .await;
         let cause = ended.expect("the node stops").unwrap_err().to_string();
-        assert!(cause.contains("discovery") && cause.contains("on purpose"), "{cause}");
+        assert!(
+            cause.contains("discovery") && cause.contains("on purpose"),
+            "{cause}"
+        );
     }
 }

@@ -25,7 +25,10 @@ use crate::state_file::{State, StateFile};
 #[derive(Debug)]
 pub(crate) enum Command {
     /// Reports the resolved addresses of a seed.
-    Seed { seed: usize, addresses: Vec<SocketAddr> },
+    Seed {
+        seed: usize,
+        addresses: Vec<SocketAddr>,
+    },
     /// Reports that a seed has only addresses of another IP version.
     OtherIpVersion { seed: usize },
     /// Reports the local node's label `zone`.
@@ -35,9 +38,17 @@ pub(crate) enum Command {
     /// Registers the channel on which the local node's autopilot receives join requests.
     Follow(mpsc::Sender<(SocketAddr, JoinRequest)>),
     /// Sends the autopilot's response to a join request.
-    Respond { to: SocketAddr, machine: MachineId, outcome: JoinOutcome },
+    Respond {
+        to: SocketAddr,
+        machine: MachineId,
+        outcome: JoinOutcome,
+    },
     /// Reports the node's membership state, whether the node is connected to a quorum of voters, and its cluster ID.
-    Presence { presence: Presence, reaches_quorum: bool, cluster_id: Option<ClusterId> },
+    Presence {
+        presence: Presence,
+        reaches_quorum: bool,
+        cluster_id: Option<ClusterId>,
+    },
     /// Reports that the node has removed itself. The driver replies after notifying the other machines.
     Leave(oneshot::Sender<()>),
     /// Requests this machine's assignment, with the currently known addresses.
@@ -87,7 +98,10 @@ impl Driver {
         file: StateFile,
         seeds: &[String],
     ) -> Self {
-        let seed = |name: &String| SeedName { name: name.clone(), has_other_ip_version: false };
+        let seed = |name: &String| SeedName {
+            name: name.clone(),
+            has_other_ip_version: false,
+        };
         Self {
             saved: agent.state().clone(),
             assigned: watch::Sender::new(Ok(agent.is_assigned())),
@@ -157,12 +171,15 @@ impl Driver {
             let cause = format!("the addresses of the members are not saved: {error}");
             Condition::warning(ProblemKind::Discovery, cause, "").subject("state file")
         }));
-        self.conditions.send_replace(self.debounce.lasting(self.began.elapsed(), conditions));
+        self.conditions
+            .send_replace(self.debounce.lasting(self.began.elapsed(), conditions));
     }
 
     /// Returns the source of a recent datagram that could not be decrypted.
     fn rejected_sender(&self) -> Option<SocketAddr> {
-        self.rejected.filter(|(_, at)| at.elapsed() < RETRY_INTERVAL).map(|(from, _)| from)
+        self.rejected
+            .filter(|(_, at)| at.elapsed() < RETRY_INTERVAL)
+            .map(|(from, _)| from)
     }
 
     fn receive(&mut self, from: SocketAddr, ciphertext: &[u8]) {
@@ -189,9 +206,17 @@ impl Driver {
             Command::Zone(zone) => self.agent.set_default_zone(zone),
             Command::Depart(departure) => self.agent.announce_departure(departure),
             Command::Follow(join_requests) => self.join_requests = Some(join_requests),
-            Command::Respond { to, machine, outcome } => self.agent.respond(to, machine, outcome),
+            Command::Respond {
+                to,
+                machine,
+                outcome,
+            } => self.agent.respond(to, machine, outcome),
             Command::Presence { .. } if self.has_left => {}
-            Command::Presence { presence, reaches_quorum, cluster_id } => {
+            Command::Presence {
+                presence,
+                reaches_quorum,
+                cluster_id,
+            } => {
                 if let Some(id) = cluster_id {
                     self.agent.set_cluster_id(self.began.elapsed(), id);
                 }
@@ -229,7 +254,11 @@ impl Driver {
             self.save_failure = None;
             return Ok(());
         }
-        if self.save_failure.as_ref().is_some_and(|(at, _)| at.elapsed() < RETRY_INTERVAL) {
+        if self
+            .save_failure
+            .as_ref()
+            .is_some_and(|(at, _)| at.elapsed() < RETRY_INTERVAL)
+        {
             return Ok(());
         }
         let (file, state) = (self.file.clone(), self.agent.state().clone());
@@ -237,7 +266,8 @@ impl Driver {
         match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
             Ok(()) => {
                 (self.saved, self.save_failure) = (self.agent.state().clone(), None);
-                self.assigned.send_modify(|assigned| *assigned = Ok(self.agent.is_assigned()));
+                self.assigned
+                    .send_modify(|assigned| *assigned = Ok(self.agent.is_assigned()));
             }
             Err(error) => {
                 let error = DiscoveryError::of_file(self.file.path(), &error);
@@ -259,7 +289,8 @@ impl Driver {
                 .is_none_or(|join_requests| join_requests.try_send((from, request)).is_err())
             {
                 let reason = "the contacted member is not ready".to_owned();
-                self.agent.respond(from, machine, JoinOutcome::NotYet(reason));
+                self.agent
+                    .respond(from, machine, JoinOutcome::NotYet(reason));
             }
         }
         for (to, datagram) in self.agent.take_outbox() {

@@ -13,7 +13,10 @@ pub struct DiscoveryError(pub(crate) String);
 
 impl DiscoveryError {
     pub(crate) fn of_file(path: &Path, error: &io::Error) -> Self {
-        Self(format!("{}: {error}; check the directory, its permissions and the free space", path.display()))
+        Self(format!(
+            "{}: {error}; check the directory, its permissions and the free space",
+            path.display()
+        ))
     }
 }
 

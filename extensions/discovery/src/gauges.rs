@@ -18,11 +18,19 @@ fn gauges(machines: &[Machine]) -> [Gauge; 2] {
     let count = |state: &str, is_in: fn(&Machine) -> bool| {
         (
             state.to_owned(),
-            machines.iter().filter(|machine| is_in(machine)).map(|_| 1.0).fold(0.0, |a, b| a + b),
+            machines
+                .iter()
+                .filter(|machine| is_in(machine))
+                .map(|_| 1.0)
+                .fold(0.0, |a, b| a + b),
         )
     };
-    let suspicion =
-        |it: &Machine| Some((it.node?.to_string(), it.suspected_for.unwrap_or_default().as_secs_f64()));
+    let suspicion = |it: &Machine| {
+        Some((
+            it.node?.to_string(),
+            it.suspected_for.unwrap_or_default().as_secs_f64(),
+        ))
+    };
     [
         Gauge {
             name: "quorate_discovery_machines",
@@ -39,7 +47,12 @@ fn gauges(machines: &[Machine]) -> [Gauge; 2] {
             help: "How long the machine of this node has been silent, if it is suspected; else 0.",
             label: "peer",
             // Deduplicate, because 2 machines may have had the same node ID, and a series must be unique.
-            samples: Vec::from_iter(machines.iter().filter_map(suspicion).collect::<BTreeMap<_, _>>()),
+            samples: Vec::from_iter(
+                machines
+                    .iter()
+                    .filter_map(suspicion)
+                    .collect::<BTreeMap<_, _>>(),
+            ),
         },
     ]
 }
@@ -47,7 +60,13 @@ fn gauges(machines: &[Machine]) -> [Gauge; 2] {
 /// Renders the gauges in Prometheus' text format.
 pub(crate) fn render(cluster: &str, machines: &[Machine]) -> String {
     let mut page = Exposition::with_labels(&[("cluster", cluster)]);
-    for Gauge { name, help, label, samples } in gauges(machines) {
+    for Gauge {
+        name,
+        help,
+        label,
+        samples,
+    } in gauges(machines)
+    {
         let mut family = page.family(name, "gauge", help);
         for (label_value, value) in samples {
             family.sample(&[(label, &label_value)], value);
@@ -59,7 +78,13 @@ pub(crate) fn render(cluster: &str, machines: &[Machine]) -> String {
 /// Records the gauges with the service's `metrics` recorder.
 #[cfg(feature = "metrics")]
 pub(crate) fn record(cluster: &str, machines: &[Machine]) {
-    for Gauge { name, help, label, samples } in gauges(machines) {
+    for Gauge {
+        name,
+        help,
+        label,
+        samples,
+    } in gauges(machines)
+    {
         metrics::describe_gauge!(name, help);
         for (label_value, value) in samples {
             metrics::gauge!(name, "cluster" => cluster.to_owned(), label => label_value).set(value);

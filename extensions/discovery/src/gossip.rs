@@ -90,13 +90,22 @@ pub(crate) struct Gossip {
 
 /// Returns the time for which `record` is still disseminated after its machine falls silent.
 const fn dissemination_time(record: &Record) -> Duration {
-    if record.has_left { LEFT_SPREAD_MAX } else { SUSPICION_TIMEOUT }
+    if record.has_left {
+        LEFT_SPREAD_MAX
+    } else {
+        SUSPICION_TIMEOUT
+    }
 }
 
 impl Gossip {
     pub(crate) fn new(me: Record, profile: Profile, seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let swim = Foca::new(Peer::of(&me), config(), StdRng::seed_from_u64(rng.random()), PostcardCodec);
+        let swim = Foca::new(
+            Peer::of(&me),
+            config(),
+            StdRng::seed_from_u64(rng.random()),
+            PostcardCodec,
+        );
         let mut records = Records::default();
         records.merge(me.clone());
         Self {
@@ -156,14 +165,27 @@ impl Gossip {
     /// Sends this machine's profile to all machines immediately, because the process may exit before they request it.
     pub(crate) fn broadcast_profile(&mut self) {
         let message = self.profile_message(false);
-        self.outbox.extend(self.swim.iter_members().map(|member| (member.id().endpoint, message.clone())));
+        self.outbox.extend(
+            self.swim
+                .iter_members()
+                .map(|member| (member.id().endpoint, message.clone())),
+        );
     }
 
     fn profile_message(&self, is_request: bool) -> GossipMessage {
-        let (machine, version, profile) = (self.me.machine, self.me.version, Profile::clone(&self.profile));
+        let (machine, version, profile) = (
+            self.me.machine,
+            self.me.version,
+            Profile::clone(&self.profile),
+        );
         GossipMessage::Digest(
             self.digest(),
-            Appended(Some(ProfileMessage { machine, version, is_request, profile })),
+            Appended(Some(ProfileMessage {
+                machine,
+                version,
+                is_request,
+                profile,
+            })),
         )
     }
 
@@ -172,10 +194,17 @@ impl Gossip {
         let is_outdated = |record: &&Record| {
             record.machine != self.me.machine
                 && !self.silent.contains_key(&record.machine)
-                && self.profiles.get(&record.machine).is_none_or(|(version, _)| *version < record.version)
+                && self
+                    .profiles
+                    .get(&record.machine)
+                    .is_none_or(|(version, _)| *version < record.version)
         };
-        let mut outdated: Vec<SocketAddr> =
-            self.records.iter().filter(is_outdated).map(|it| it.endpoint).collect();
+        let mut outdated: Vec<SocketAddr> = self
+            .records
+            .iter()
+            .filter(is_outdated)
+            .map(|it| it.endpoint)
+            .collect();
         for _ in 0..PROFILE_REQUESTS_MAX.min(outdated.len()) {
             let to = outdated.swap_remove(self.rng.random_range(0..outdated.len()));
             self.outbox.push((to, self.profile_message(true)));
@@ -183,9 +212,17 @@ impl Gossip {
     }
 
     fn receive_profile(&mut self, from: SocketAddr, message: ProfileMessage) {
-        let ProfileMessage { machine, version, is_request, profile } = message;
+        let ProfileMessage {
+            machine,
+            version,
+            is_request,
+            profile,
+        } = message;
         if self.records.get(machine).is_some()
-            && self.profiles.get(&machine).is_none_or(|(known, _)| *known < version)
+            && self
+                .profiles
+                .get(&machine)
+                .is_none_or(|(known, _)| *known < version)
         {
             self.profiles.insert(machine, (version, Arc::new(profile)));
         }
@@ -210,7 +247,9 @@ impl Gossip {
 
     /// Raises this machine's start counter above that of a clone, if any. Other machines keep the record with the highest start counter.
     pub(crate) fn supersede_clone(&mut self) {
-        let Some(start) = self.clone_start.take_if(|_| self.now >= self.supersede_at) else { return };
+        let Some(start) = self.clone_start.take_if(|_| self.now >= self.supersede_at) else {
+            return;
+        };
         self.supersede_at = self.now + SUPERSEDE_INTERVAL;
         self.update_own_record(|me| me.version.start = start.saturating_add(1));
         let peer = Peer::of(&self.me);
@@ -234,24 +273,39 @@ impl Gossip {
 
     /// Returns the time at which [`advance`](Self::advance) must be called next.
     pub(crate) fn wakes_at(&self) -> Duration {
-        self.timers.keys().next().map_or(self.exchange_at, |(at, _)| self.exchange_at.min(*at))
+        self.timers
+            .keys()
+            .next()
+            .map_or(self.exchange_at, |(at, _)| self.exchange_at.min(*at))
     }
 
     pub(crate) fn advance(&mut self, now: Duration) {
         self.now = now;
-        while self.timers.first_key_value().is_some_and(|((at, _), _)| *at <= now) {
-            let Some((_, timer)) = self.timers.pop_first() else { break };
+        while self
+            .timers
+            .first_key_value()
+            .is_some_and(|((at, _), _)| *at <= now)
+        {
+            let Some((_, timer)) = self.timers.pop_first() else {
+                break;
+            };
             self.with_swim(|swim, runtime| swim.handle_timer(timer, runtime));
         }
         if now >= self.exchange_at {
             self.exchange_at = now + EXCHANGE_INTERVAL;
             self.handle_silent_machines();
             self.request_profiles();
-            let others: Vec<SocketAddr> =
-                self.swim.iter_members().map(|member| member.id().endpoint).collect();
+            let others: Vec<SocketAddr> = self
+                .swim
+                .iter_members()
+                .map(|member| member.id().endpoint)
+                .collect();
             if !others.is_empty() {
                 let partner = others[self.rng.random_range(0..others.len())];
-                self.outbox.push((partner, GossipMessage::Digest(self.digest(), Appended(None))));
+                self.outbox.push((
+                    partner,
+                    GossipMessage::Digest(self.digest(), Appended(None)),
+                ));
             }
         }
     }
@@ -267,15 +321,27 @@ impl Gossip {
                     .any(|it| it.address == old.address && !self.silent.contains_key(&it.machine))
         };
         let is_gone = |machine: &MachineId| {
-            self.silence(*machine) >= FORGET_AFTER || self.records.get(*machine).is_some_and(is_replaced)
+            self.silence(*machine) >= FORGET_AFTER
+                || self.records.get(*machine).is_some_and(is_replaced)
         };
-        for machine in self.silent.keys().copied().filter(is_gone).collect::<Vec<_>>() {
+        for machine in self
+            .silent
+            .keys()
+            .copied()
+            .filter(is_gone)
+            .collect::<Vec<_>>()
+        {
             self.silent.remove(&machine);
             self.records.remove(machine);
             self.profiles.remove(&machine);
         }
-        let unannounced = self.silent.iter().filter(|(_, since)| now < **since + SUSPICION_TIMEOUT);
-        let unannounced = unannounced.filter_map(|(machine, _)| self.records.get(*machine)).map(Peer::of);
+        let unannounced = self
+            .silent
+            .iter()
+            .filter(|(_, since)| now < **since + SUSPICION_TIMEOUT);
+        let unannounced = unannounced
+            .filter_map(|(machine, _)| self.records.get(*machine))
+            .map(Peer::of);
         let mut unannounced: Vec<Peer> = unannounced.collect();
         for _ in 0..ANNOUNCED_MAX.min(unannounced.len()) {
             let peer = unannounced.swap_remove(self.rng.random_range(0..unannounced.len()));
@@ -284,7 +350,9 @@ impl Gossip {
     }
 
     fn silence(&self, machine: MachineId) -> Duration {
-        self.silent.get(&machine).map_or(Duration::ZERO, |since| self.now.saturating_sub(*since))
+        self.silent
+            .get(&machine)
+            .map_or(Duration::ZERO, |since| self.now.saturating_sub(*since))
     }
 
     /// Returns true if `record` is still disseminated. Records of dead machines are not, because a machine that dropped them would relearn them.
@@ -293,12 +361,21 @@ impl Gossip {
     }
 
     fn digest(&self) -> u32 {
-        let spread = self.records.iter().filter(|record| self.is_disseminated(record));
-        spread.map(|record| (record.machine, record.version)).collect::<VersionVector>().digest()
+        let spread = self
+            .records
+            .iter()
+            .filter(|record| self.is_disseminated(record));
+        spread
+            .map(|record| (record.machine, record.version))
+            .collect::<VersionVector>()
+            .digest()
     }
 
     fn versions(&self, is_response: bool) -> GossipMessage {
-        GossipMessage::Versions { versions: self.records.versions(), is_response }
+        GossipMessage::Versions {
+            versions: self.records.versions(),
+            is_response,
+        }
     }
 
     pub(crate) fn receive(&mut self, now: Duration, from: SocketAddr, message: GossipMessage) {
@@ -315,17 +392,27 @@ impl Gossip {
                     self.with_swim(|swim, runtime| swim.change_identity(renewed, runtime));
                 }
             }
-            GossipMessage::Digest(_, Appended(Some(message))) => self.receive_profile(from, message),
+            GossipMessage::Digest(_, Appended(Some(message))) => {
+                self.receive_profile(from, message)
+            }
             GossipMessage::Digest(digest, Appended(None)) => {
                 if digest != self.digest() {
                     self.outbox.push((from, self.versions(false)));
                 }
             }
-            GossipMessage::Versions { versions, is_response } => {
-                let newer = self.records.newer_than(&versions).filter(|record| self.is_disseminated(record));
+            GossipMessage::Versions {
+                versions,
+                is_response,
+            } => {
+                let newer = self
+                    .records
+                    .newer_than(&versions)
+                    .filter(|record| self.is_disseminated(record));
                 let newer: Vec<Record> = newer.take(EXCHANGED_MAX).cloned().collect();
                 self.outbox.extend(
-                    newer.chunks(RECORDS_MAX).map(|some| (from, GossipMessage::Records(some.to_vec()))),
+                    newer
+                        .chunks(RECORDS_MAX)
+                        .map(|some| (from, GossipMessage::Records(some.to_vec()))),
                 );
                 let lacks_nothing = matches!(
                     self.records.versions().partial_cmp(&versions),
@@ -367,7 +454,9 @@ impl Gossip {
 
     /// Returns true if `machine` is known to belong to another cluster with the same name.
     pub(crate) fn is_foreign_machine(&self, machine: MachineId) -> bool {
-        self.records.get(machine).is_some_and(|record| self.is_foreign(record))
+        self.records
+            .get(machine)
+            .is_some_and(|record| self.is_foreign(record))
     }
 
     fn is_foreign(&self, record: &Record) -> bool {
@@ -379,7 +468,8 @@ impl Gossip {
 
     fn mark_silent(&mut self, machine: MachineId, since: Duration) {
         if self.silent.len() >= 2 * MACHINES_MAX {
-            self.silent.retain(|machine, _| self.records.get(*machine).is_some());
+            self.silent
+                .retain(|machine, _| self.records.get(*machine).is_some());
         }
         self.silent.entry(machine).or_insert(since);
     }
@@ -394,11 +484,13 @@ impl Gossip {
             tracing::debug!("gossip: {error}");
         }
         while let Some((to, bytes)) = runtime.to_send() {
-            self.outbox.push((to.endpoint, GossipMessage::Swim(bytes.to_vec())));
+            self.outbox
+                .push((to.endpoint, GossipMessage::Swim(bytes.to_vec())));
         }
         while let Some((after, timer)) = runtime.to_schedule() {
             self.timers_set += 1;
-            self.timers.insert((self.now + after, self.timers_set), timer);
+            self.timers
+                .insert((self.now + after, self.timers_set), timer);
         }
         while let Some(notice) = runtime.to_notify() {
             match notice {
@@ -416,21 +508,29 @@ impl Gossip {
     /// Sends this machine's record to all machines immediately, because the process may exit before the next exchange.
     pub(crate) fn broadcast(&mut self) {
         let others = self.swim.iter_members().map(|member| member.id().endpoint);
-        self.outbox.extend(others.map(|to| (to, GossipMessage::Records(vec![self.me.clone()]))));
+        self.outbox
+            .extend(others.map(|to| (to, GossipMessage::Records(vec![self.me.clone()]))));
     }
 
     /// Sends `TakenForDead` if the machine at `endpoint` is marked as dead. SWIM ignores that machine until it takes a new incarnation.
     fn notify_if_dead(&mut self, endpoint: SocketAddr) {
-        let known = || self.swim.iter_membership_state().filter(|member| member.id().endpoint == endpoint);
+        let known = || {
+            self.swim
+                .iter_membership_state()
+                .filter(|member| member.id().endpoint == endpoint)
+        };
         // Several machines may have had this address. The receiver reacts only to its own identity.
         if known().all(|member| member.state() == State::Down) {
-            self.outbox
-                .extend(known().map(|member| (endpoint, GossipMessage::TakenForDead(member.id().clone()))));
+            self.outbox.extend(
+                known().map(|member| (endpoint, GossipMessage::TakenForDead(member.id().clone()))),
+            );
         }
     }
 
     fn is_alive(&self, machine: MachineId) -> bool {
-        self.swim.iter_members().any(|member| member.id().machine == machine && member.state() != State::Down)
+        self.swim
+            .iter_members()
+            .any(|member| member.id().machine == machine && member.state() != State::Down)
     }
 
     /// Takes the messages to send.
@@ -439,19 +539,28 @@ impl Gossip {
     }
 
     fn suspicion(&self, record: &Record) -> Option<Duration> {
-        Some(self.silence(record.machine)).filter(|silence| *silence >= SUSPICION_TIMEOUT && !record.has_left)
+        Some(self.silence(record.machine))
+            .filter(|silence| *silence >= SUSPICION_TIMEOUT && !record.has_left)
     }
 
     /// Returns the suspected machines.
     #[cfg(test)]
     pub(crate) fn suspects(&self) -> impl Iterator<Item = MachineId> {
-        let silent = self.silent.keys().filter_map(|machine| self.records.get(*machine));
-        silent.filter(|record| self.suspicion(record).is_some()).map(|record| record.machine)
+        let silent = self
+            .silent
+            .keys()
+            .filter_map(|machine| self.records.get(*machine));
+        silent
+            .filter(|record| self.suspicion(record).is_some())
+            .map(|record| record.machine)
     }
 
     /// Returns all known machines, including this machine and excluding machines of other clusters.
     pub(crate) fn machines(&self) -> Vec<Machine> {
-        let own = self.records.iter().filter(|record| !self.is_foreign(record) && !self.is_displaced(record));
+        let own = self
+            .records
+            .iter()
+            .filter(|record| !self.is_foreign(record) && !self.is_displaced(record));
         own.map(|record| self.machine(record)).collect()
     }
 
@@ -468,7 +577,9 @@ impl Gossip {
     /// restored machine names no cluster until all its initial members have met.
     fn is_displaced(&self, record: &Record) -> bool {
         let is_rival = |it: &Record| {
-            it.node == record.node && it.cluster == self.me.cluster && !self.silent.contains_key(&it.machine)
+            it.node == record.node
+                && it.cluster == self.me.cluster
+                && !self.silent.contains_key(&it.machine)
         };
         self.me.node.and(record.node).is_some()
             && record.cluster != self.me.cluster

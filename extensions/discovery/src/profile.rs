@@ -31,7 +31,15 @@ impl Profile {
     /// Returns the profile of a machine with default options.
     pub(crate) fn new(expected: usize, voters: usize) -> Self {
         let origin = Origin::default();
-        Self { expected, voters, demotes: false, bootstraps: true, zone: None, departure: None, origin }
+        Self {
+            expected,
+            voters,
+            demotes: false,
+            bootstraps: true,
+            zone: None,
+            departure: None,
+            origin,
+        }
     }
 }
 

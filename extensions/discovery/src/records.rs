@@ -46,7 +46,9 @@ impl Records {
     /// Stores `record` if it is newer than the known version, and returns whether it was stored.
     pub(crate) fn merge(&mut self, record: Record) -> bool {
         let known = self.0.get(&record.machine);
-        let is_new = known.map_or(self.0.len() < MACHINES_MAX, |known| known.version < record.version);
+        let is_new = known.map_or(self.0.len() < MACHINES_MAX, |known| {
+            known.version < record.version
+        });
         if is_new {
             self.0.insert(record.machine, record);
         }
@@ -58,12 +60,20 @@ impl Records {
     }
 
     pub(crate) fn versions(&self) -> VersionVector {
-        self.0.values().map(|record| (record.machine, record.version)).collect()
+        self.0
+            .values()
+            .map(|record| (record.machine, record.version))
+            .collect()
     }
 
     /// Returns the records that are newer than their versions in `peer_versions`.
-    pub(crate) fn newer_than(&self, peer_versions: &VersionVector) -> impl Iterator<Item = &Record> {
-        self.0.values().filter(|record| record.version > peer_versions.get(record.machine))
+    pub(crate) fn newer_than(
+        &self,
+        peer_versions: &VersionVector,
+    ) -> impl Iterator<Item = &Record> {
+        self.0
+            .values()
+            .filter(|record| record.version > peer_versions.get(record.machine))
     }
 }
 
@@ -89,7 +99,10 @@ mod tests {
         let mut records = Records::default();
         assert!(records.merge(record(1, 2, "b:1")));
         assert!(!records.merge(record(1, 1, "a:1")));
-        assert!(!records.merge(record(1, 2, "b:1")), "the version is already known");
+        assert!(
+            !records.merge(record(1, 2, "b:1")),
+            "the version is already known"
+        );
         assert_eq!(records.get(MachineId(1)).unwrap().address, "b:1");
     }
 
@@ -97,15 +110,23 @@ mod tests {
     fn records_after_exchange_converge() {
         let (mut one, mut other) = (Records::default(), Records::default());
         for machine in 0..40 {
-            let side = if machine % 3 == 0 { &mut one } else { &mut other };
+            let side = if machine % 3 == 0 {
+                &mut one
+            } else {
+                &mut other
+            };
             side.merge(record(machine, 1, &format!("a:{machine}")));
         }
         other.merge(record(0, 2, "b:0"));
         assert_ne!(one.versions().digest(), other.versions().digest());
         let to_other: Vec<Record> = one.newer_than(&other.versions()).cloned().collect();
         let to_one: Vec<Record> = other.newer_than(&one.versions()).cloned().collect();
-        to_other.into_iter().for_each(|record| assert!(other.merge(record), "a known record was sent"));
-        to_one.into_iter().for_each(|record| assert!(one.merge(record), "a known record was sent"));
+        to_other
+            .into_iter()
+            .for_each(|record| assert!(other.merge(record), "a known record was sent"));
+        to_one
+            .into_iter()
+            .for_each(|record| assert!(one.merge(record), "a known record was sent"));
         assert!(one.iter().eq(other.iter()) && one.iter().count() == 40);
         assert_eq!(one.versions().digest(), other.versions().digest());
     }

@@ -16,21 +16,32 @@ impl Seeds {
 
     /// Replaces the addresses of a seed. Unchanged addresses keep their machines.
     pub(crate) fn resolve(&mut self, seed: usize, addresses: Vec<SocketAddr>) {
-        let Some(known) = self.0.get_mut(seed) else { return };
+        let Some(known) = self.0.get_mut(seed) else {
+            return;
+        };
         let with_machine = |address| known.iter().copied().find(|(known, _)| *known == address);
-        *known =
-            addresses.into_iter().map(|address| with_machine(address).unwrap_or((address, None))).collect();
+        *known = addresses
+            .into_iter()
+            .map(|address| with_machine(address).unwrap_or((address, None)))
+            .collect();
     }
 
     /// Records that `machine` has responded at the address `at`.
     pub(crate) fn record_response(&mut self, at: SocketAddr, machine: MachineId) {
-        let at_address = self.0.iter_mut().flatten().filter(|(address, _)| *address == at);
+        let at_address = self
+            .0
+            .iter_mut()
+            .flatten()
+            .filter(|(address, _)| *address == at);
         at_address.for_each(|(_, found)| *found = Some(machine));
     }
 
     /// Clears the machines that are not alive, and returns the addresses without a known machine.
     pub(crate) fn unidentified(&mut self, is_alive: impl Fn(MachineId) -> bool) -> Vec<SocketAddr> {
-        self.0.iter_mut().flatten().for_each(|(_, machine)| *machine = machine.filter(|it| is_alive(*it)));
+        self.0
+            .iter_mut()
+            .flatten()
+            .for_each(|(_, machine)| *machine = machine.filter(|it| is_alive(*it)));
         self.0
             .iter()
             .flatten()
@@ -41,14 +52,20 @@ impl Seeds {
 
     /// Returns true if a machine is known at any seed.
     pub(crate) fn has_any_machine(&self) -> bool {
-        self.0.iter().flatten().any(|(_, machine)| machine.is_some())
+        self.0
+            .iter()
+            .flatten()
+            .any(|(_, machine)| machine.is_some())
     }
 
     /// Returns the index of each seed that lacks a machine, with its addresses that have no known machine. An unresolved seed has no addresses.
     pub(crate) fn silent(&self) -> impl Iterator<Item = (usize, Vec<SocketAddr>)> {
         self.0.iter().enumerate().filter_map(|(seed, found)| {
-            let silent: Vec<SocketAddr> =
-                found.iter().filter(|(_, it)| it.is_none()).map(|(at, _)| *at).collect();
+            let silent: Vec<SocketAddr> = found
+                .iter()
+                .filter(|(_, it)| it.is_none())
+                .map(|(at, _)| *at)
+                .collect();
             (found.is_empty() || !silent.is_empty()).then_some((seed, silent))
         })
     }
@@ -57,7 +74,11 @@ impl Seeds {
     /// a majority of the seed's addresses. Any 2 sets that each cover a majority of the seeds therefore intersect.
     pub(crate) fn covered(&self, includes: impl Fn(MachineId) -> bool) -> (usize, usize) {
         let is_covered = |seed: &&Vec<(SocketAddr, Option<MachineId>)>| {
-            seed.iter().filter(|(_, machine)| machine.is_some_and(&includes)).count() * 2 > seed.len()
+            seed.iter()
+                .filter(|(_, machine)| machine.is_some_and(&includes))
+                .count()
+                * 2
+                > seed.len()
         };
         (self.0.iter().filter(is_covered).count(), self.0.len())
     }
@@ -77,7 +98,11 @@ pub(crate) mod tests {
         for (seed, machines) in names.iter().enumerate() {
             seeds.resolve(seed, machines.iter().copied().map(address).collect());
         }
-        for machine in names.concat().into_iter().filter(|machine| has_responded(*machine)) {
+        for machine in names
+            .concat()
+            .into_iter()
+            .filter(|machine| has_responded(*machine))
+        {
             seeds.record_response(address(machine), MachineId(machine));
         }
         seeds

@@ -48,7 +48,12 @@ impl State {
         if self.assigned_node() == Some(node) {
             return self;
         }
-        Self { machine: self.machine, start: self.start, node: Some(node), ..Self::default() }
+        Self {
+            machine: self.machine,
+            start: self.start,
+            node: Some(node),
+            ..Self::default()
+        }
     }
 }
 
@@ -65,10 +70,17 @@ pub(crate) struct StateFile {
 
 impl StateFile {
     /// Creates `directory` if necessary, and reads the state file in it. The state is `None` if the file does not exist.
-    pub(crate) fn open(directory: &Path, owner_only: bool) -> Result<(Self, Option<State>), DiscoveryError> {
+    pub(crate) fn open(
+        directory: &Path,
+        owner_only: bool,
+    ) -> Result<(Self, Option<State>), DiscoveryError> {
         let path = directory.join(NAME);
         let failed = |error: io::Error| DiscoveryError::of_file(&path, &error);
-        let access = if owner_only { Access::OwnerOnly } else { Access::Umask };
+        let access = if owner_only {
+            Access::OwnerOnly
+        } else {
+            Access::Umask
+        };
         durable::create_directory(directory, access).map_err(|error| failed(error.into()))?;
         let state = match fs::read(&path) {
             Ok(bytes) => Some(decode(&bytes).ok_or_else(|| DiscoveryError(damage_message(&path)))?),
@@ -90,13 +102,19 @@ impl StateFile {
         let mut content = HEADER.to_vec();
         content.extend(crc32c::crc32c(&body).to_le_bytes());
         content.extend(body);
-        Ok(durable::replace_file(&self.path, &temporary_path, &content, self.access)?)
+        Ok(durable::replace_file(
+            &self.path,
+            &temporary_path,
+            &content,
+            self.access,
+        )?)
     }
 }
 
 fn decode(bytes: &[u8]) -> Option<State> {
     let (checksum, body) = bytes.strip_prefix(HEADER)?.split_first_chunk::<4>()?;
-    (crc32c::crc32c(body) == u32::from_le_bytes(*checksum)).then(|| postcard::from_bytes(body).ok())?
+    (crc32c::crc32c(body) == u32::from_le_bytes(*checksum))
+        .then(|| postcard::from_bytes(body).ok())?
 }
 
 fn damage_message(path: &Path) -> String {
@@ -123,11 +141,18 @@ mod tests {
                 .map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777)
         };
         for (name, owner_only) in [("private", true), ("shared", false)] {
-            StateFile::open(&root.path().join(name), owner_only).unwrap().0.save(&State::default()).unwrap();
+            StateFile::open(&root.path().join(name), owner_only)
+                .unwrap()
+                .0
+                .save(&State::default())
+                .unwrap();
         }
         fs::create_dir(root.path().join("plain")).unwrap();
         fs::write(root.path().join("plain").join(NAME), "").unwrap();
-        assert_eq!((modes("private"), modes("shared")), ([0o600, 0o700], modes("plain")));
+        assert_eq!(
+            (modes("private"), modes("shared")),
+            ([0o600, 0o700], modes("plain"))
+        );
     }
 
     #[cfg(target_os = "linux")]
@@ -143,7 +168,11 @@ mod tests {
     fn save_uses_no_file_that_the_log_deletes() {
         let directory = tempfile::tempdir().unwrap();
         fs::create_dir(directory.path().join("discovery.new")).unwrap();
-        StateFile::open(directory.path(), true).unwrap().0.save(&State::default()).unwrap();
+        StateFile::open(directory.path(), true)
+            .unwrap()
+            .0
+            .save(&State::default())
+            .unwrap();
     }
 
     #[test]
@@ -152,7 +181,11 @@ mod tests {
         let directory = directory.path().join("new");
         let (file, state) = StateFile::open(&directory, true).unwrap();
         assert_eq!(state, None);
-        let state = State { machine: MachineId(7), peers: vec![(1, "a:1".to_owned())], ..State::default() };
+        let state = State {
+            machine: MachineId(7),
+            peers: vec![(1, "a:1".to_owned())],
+            ..State::default()
+        };
         file.save(&state).unwrap();
         assert_eq!(StateFile::open(&directory, true).unwrap().1, Some(state));
 
@@ -172,6 +205,11 @@ mod tests {
             }
         }
         fs::write(directory.join(NAME), &whole[1..]).unwrap();
-        assert!(StateFile::open(&directory, true).unwrap_err().to_string().contains("is damaged"));
+        assert!(
+            StateFile::open(&directory, true)
+                .unwrap_err()
+                .to_string()
+                .contains("is damaged")
+        );
     }
 }

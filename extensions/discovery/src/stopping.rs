@@ -10,9 +10,14 @@ use crate::machine::Machine;
 pub(crate) fn awaits_handover(status: &Status, machines: &[Machine]) -> bool {
     let members = &status.membership;
     let is_standby = |node: &NodeId| {
-        let mut live = machines.iter().filter(|it| it.node == Some(*node) && it.is_alive());
+        let mut live = machines
+            .iter()
+            .filter(|it| it.node == Some(*node) && it.is_alive());
         match live.next() {
-            Some(machine) => machine.profile.as_ref().is_none_or(|profile| profile.departure.is_none()),
+            Some(machine) => machine
+                .profile
+                .as_ref()
+                .is_none_or(|profile| profile.departure.is_none()),
             // Gossip may not have spread the node ID of a new machine yet.
             None => is_connected(status, *node),
         }

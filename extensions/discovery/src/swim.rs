@@ -25,7 +25,11 @@ pub(crate) struct Peer {
 impl Peer {
     /// Returns the identity that the machine of `record` had at its start.
     pub(crate) const fn of(record: &Record) -> Self {
-        Self { machine: record.machine, incarnation: (record.version.start, 0), endpoint: record.endpoint }
+        Self {
+            machine: record.machine,
+            incarnation: (record.version.start, 0),
+            endpoint: record.endpoint,
+        }
     }
 }
 
@@ -35,7 +39,10 @@ impl foca::Identity for Peer {
     /// Returns the next incarnation, so that a machine that was declared dead rejoins immediately.
     fn renew(&self) -> Option<Self> {
         let (start, rejoins) = self.incarnation;
-        Some(Self { incarnation: (start, rejoins.wrapping_add(1)), ..self.clone() })
+        Some(Self {
+            incarnation: (start, rejoins.wrapping_add(1)),
+            ..self.clone()
+        })
     }
 
     fn addr(&self) -> MachineId {
@@ -57,7 +64,10 @@ pub(crate) const SUSPICION_TIMEOUT: Duration = Duration::from_millis(1800);
 const SWIM_BYTES_MAX: NonZeroUsize = NonZeroUsize::MIN.saturating_add(1199);
 
 fn periodically(frequency: Duration, members: usize) -> Option<PeriodicParams> {
-    NonZeroUsize::new(members).map(|num_members| PeriodicParams { frequency, num_members })
+    NonZeroUsize::new(members).map(|num_members| PeriodicParams {
+        frequency,
+        num_members,
+    })
 }
 
 pub(crate) fn config() -> Config {

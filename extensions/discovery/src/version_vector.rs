@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use crate::machine::MachineId;
 
 /// The version of a record. Increases with each start of the record's machine and with each change. Only that machine increments the version.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Debug, Serialize, Deserialize,
+)]
 pub(crate) struct Version {
     pub(crate) start: u64,
     pub(crate) change: u64,
@@ -25,19 +27,31 @@ impl VersionVector {
 
     /// Returns a checksum of the vector. Machines with equal checksums skip the comparison of their vectors.
     pub(crate) fn digest(&self) -> u32 {
-        let words = self.0.iter().flat_map(|(machine, version)| [machine.0, version.start, version.change]);
-        words.fold(0, |digest, word| crc32c::crc32c_append(digest, &word.to_le_bytes()))
+        let words = self
+            .0
+            .iter()
+            .flat_map(|(machine, version)| [machine.0, version.start, version.change]);
+        words.fold(0, |digest, word| {
+            crc32c::crc32c_append(digest, &word.to_le_bytes())
+        })
     }
 
     /// Returns true if this vector has a newer version than `other` for any machine.
     fn exceeds(&self, other: &Self) -> bool {
-        self.0.iter().any(|(machine, version)| *version > other.get(*machine))
+        self.0
+            .iter()
+            .any(|(machine, version)| *version > other.get(*machine))
     }
 }
 
 impl FromIterator<(MachineId, Version)> for VersionVector {
     fn from_iter<T: IntoIterator<Item = (MachineId, Version)>>(versions: T) -> Self {
-        Self(versions.into_iter().filter(|(_, version)| *version > Version::default()).collect())
+        Self(
+            versions
+                .into_iter()
+                .filter(|(_, version)| *version > Version::default())
+                .collect(),
+        )
     }
 }
 
@@ -60,7 +74,15 @@ mod tests {
     fn vector(changes: &[(u64, u64)]) -> VersionVector {
         changes
             .iter()
-            .map(|(machine, change)| (MachineId(*machine), Version { start: 0, change: *change }))
+            .map(|(machine, change)| {
+                (
+                    MachineId(*machine),
+                    Version {
+                        start: 0,
+                        change: *change,
+                    },
+                )
+            })
             .collect()
     }
 
@@ -71,12 +93,24 @@ mod tests {
         assert_eq!(one.partial_cmp(&more), Some(Ordering::Less));
         assert_eq!(more.partial_cmp(&one), Some(Ordering::Greater));
         assert_eq!(more.partial_cmp(&vector(&[(1, 2), (2, 1)])), None);
-        assert_eq!(vector(&[(1, 0)]), vector(&[]), "an absent machine counts as zero");
+        assert_eq!(
+            vector(&[(1, 0)]),
+            vector(&[]),
+            "an absent machine counts as zero"
+        );
         assert_eq!(vector(&[(3, 1)]).partial_cmp(&one), None);
     }
 
     #[test]
     fn version_after_restart_exceeds_any_earlier_change() {
-        assert!(Version { start: 2, change: 0 } > Version { start: 1, change: 9 });
+        assert!(
+            Version {
+                start: 2,
+                change: 0
+            } > Version {
+                start: 1,
+                change: 9
+            }
+        );
     }
 }

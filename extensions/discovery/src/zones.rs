@@ -21,7 +21,9 @@ impl<'a> Zones<'a> {
 
     /// Returns the number of voters in `zone`.
     pub(crate) fn count(&self, zone: Option<&str>) -> usize {
-        zone.and_then(|zone| self.0.get(zone)).copied().unwrap_or_default()
+        zone.and_then(|zone| self.0.get(zone))
+            .copied()
+            .unwrap_or_default()
     }
 }
 
@@ -33,7 +35,8 @@ pub(crate) fn spread<'a, T>(
 ) -> Vec<&'a T> {
     let (mut chosen, mut zones) = (Vec::new(), Zones::default());
     while chosen.len() < count
-        && let Some(best) = (0..candidates.len()).min_by_key(|at| zones.count(zone_of(candidates[*at])))
+        && let Some(best) =
+            (0..candidates.len()).min_by_key(|at| zones.count(zone_of(candidates[*at])))
     {
         zones.add(zone_of(candidates[best]));
         chosen.push(candidates.remove(best));
@@ -49,8 +52,9 @@ mod tests {
     fn spread_takes_each_zone_in_turn_and_keeps_order_in_ties() {
         let chosen = |zones: &[&str], count| -> Vec<usize> {
             let candidates: Vec<(usize, &str)> = zones.iter().copied().enumerate().collect();
-            let chosen =
-                spread(candidates.iter().collect(), count, |it| Some(it.1).filter(|it| !it.is_empty()));
+            let chosen = spread(candidates.iter().collect(), count, |it| {
+                Some(it.1).filter(|it| !it.is_empty())
+            });
             chosen.into_iter().map(|it| it.0).collect()
         };
         assert_eq!(chosen(&["a", "a", "a", "b", "b", "c"], 3), [0, 3, 5]);

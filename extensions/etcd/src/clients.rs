@@ -25,8 +25,16 @@ impl ClientPorts {
         let mut ports = Vec::new();
         for port in &settings.ports {
             let tls = tls.clone().filter(|_| port.accepts_tls);
-            let tls = if port.accepts_plaintext { tls.map(Tls::optional) } else { tls };
-            ports.push((listen(&port.address, settings.reuses_ports).await?.incoming, port.protocols, tls));
+            let tls = if port.accepts_plaintext {
+                tls.map(Tls::optional)
+            } else {
+                tls
+            };
+            ports.push((
+                listen(&port.address, settings.reuses_ports).await?.incoming,
+                port.protocols,
+                tls,
+            ));
         }
         Ok(Self(ports))
     }
@@ -49,5 +57,9 @@ fn load_tls(settings: &ClientTlsSettings) -> Result<Tls, String> {
         self_signed::ensure(&settings.config, content)?;
     }
     let tls = Tls::new(settings.config.clone()).map_err(|error| error.to_string())?;
-    Ok(if settings.names_users { tls.name_users() } else { tls })
+    Ok(if settings.names_users {
+        tls.name_users()
+    } else {
+        tls
+    })
 }

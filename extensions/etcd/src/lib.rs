@@ -59,6 +59,10 @@ pub use compat::hex_ids::ids_in_hex;
 pub use config::ServerConfig;
 pub use member::{VERSION, member_id};
 pub use metrics::Meters;
-pub use server::{PeerTls, PeerTlsConfig, PortServices, Protocols, Retention, Server, Tls, TlsConfig};
+pub use server::{
+    PeerTls, PeerTlsConfig, PortServices, Protocols, Retention, Server, Tls, TlsConfig,
+};
 pub use snapshot::{snapshot_to_backup, snapshot_to_backup_unverified};
-pub use state::{Alarm, Announcement, Answer, Command, Feeds, Refusal, State, StateSnapshot, TokenExtension};
+pub use state::{
+    Alarm, Announcement, Answer, Command, Feeds, Refusal, State, StateSnapshot, TokenExtension,
+};

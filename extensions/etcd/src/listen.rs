@@ -35,26 +35,48 @@ pub async fn listen(address: &str, reuses_port: bool) -> Result<Listener, String
 
 async fn listen_tcp(address: &str, reuses_port: bool) -> io::Result<Listener> {
     // Prefer IPv4, because clients that are given the name try its IPv4 address.
-    let found = lookup_host(address).await?.min_by_key(std::net::SocketAddr::is_ipv6);
+    let found = lookup_host(address)
+        .await?
+        .min_by_key(std::net::SocketAddr::is_ipv6);
     let address = found.ok_or_else(|| io::Error::other("the name has no address"))?;
-    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }?;
     socket.set_reuseaddr(true)?;
     socket.set_reuseport(reuses_port)?;
     socket.bind(address)?;
-    Ok(Listener { incoming: socket.listen(BACKLOG_MAX)?.into(), is_local: address.ip().is_loopback() })
+    Ok(Listener {
+        incoming: socket.listen(BACKLOG_MAX)?.into(),
+        is_local: address.ip().is_loopback(),
+    })
 }
 
 async fn listen_unix(path: PathBuf) -> io::Result<Listener> {
     // A crash leaves the socket behind. Any other file, and a socket in use, make `bind` fail.
     if fs::symlink_metadata(&path).is_ok_and(|file| file.file_type().is_socket())
-        && UnixStream::connect(&path).await.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+        && UnixStream::connect(&path)
+            .await
+            .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
     {
         fs::remove_file(&path)?;
     }
-    let socket = SocketFile { listener: UnixListener::bind(&path)?, path };
-    let connections =
-        poll_fn(move |cx| socket.listener().poll_accept(cx).map_ok(|(stream, _)| stream).map(Some));
-    Ok(Listener { incoming: Incoming::new(connections), is_local: true })
+    let socket = SocketFile {
+        listener: UnixListener::bind(&path)?,
+        path,
+    };
+    let connections = poll_fn(move |cx| {
+        socket
+            .listener()
+            .poll_accept(cx)
+            .map_ok(|(stream, _)| stream)
+            .map(Some)
+    });
+    Ok(Listener {
+        incoming: Incoming::new(connections),
+        is_local: true,
+    })
 }
 
 /// A Unix socket that removes its file when it is dropped.

@@ -1,6 +1,9 @@
 //! `quorate-etcd`: a replicated store for etcd's clients. It accepts etcd's flags.
 
-#![allow(unreachable_pub, reason = "nothing in a program is reached from outside")]
+#![allow(
+    unreachable_pub,
+    reason = "nothing in a program is reached from outside"
+)]
 
 mod clients;
 mod flags;
@@ -34,7 +37,9 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(problem) => {
             // All lines of a JSON log must parse.
-            if LogFormat::installed() == Some(LogFormat::Json) && tracing::enabled!(tracing::Level::ERROR) {
+            if LogFormat::installed() == Some(LogFormat::Json)
+                && tracing::enabled!(tracing::Level::ERROR)
+            {
                 tracing::error!("{problem}");
             } else {
                 program::print_error("quorate-etcd", &problem);
@@ -48,7 +53,9 @@ fn parse_and_run() -> Result<(), Explanation> {
     let environment = std::env::vars_os().filter_map(|(name, value)| {
         Some((name.into_string().ok()?, value.into_string().ok()?)) // etcd's variables are UTF-8
     });
-    let arguments = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let arguments = std::env::args_os()
+        .skip(1)
+        .map(|word| word.to_string_lossy().into_owned());
     let (restore_flags, arguments) = RestoreFlags::extract(arguments)?;
     let (flags, mut members) = match Action::read(arguments, environment)? {
         // A broken pipe, as with `head`, is not an error.
@@ -62,24 +69,35 @@ fn parse_and_run() -> Result<(), Explanation> {
     };
     flags.logging()?.init();
     let of_settings = members.iter().take(1).flat_map(|member| &member.warnings);
-    flags.warnings.iter().chain(of_settings).for_each(|warning| tracing::warn!("{warning}"));
+    flags
+        .warnings
+        .iter()
+        .chain(of_settings)
+        .for_each(|warning| tracing::warn!("{warning}"));
     limit_connections(&mut members);
     run_all(members)
 }
 
 /// Raises the limit of open files to its maximum, as etcd does, and limits client connections to the descriptors that the members do not need.
 fn limit_connections(members: &mut [Settings]) {
-    let files = rlimit::increase_nofile_limit(u64::MAX).ok().and_then(|files| usize::try_from(files).ok());
+    let files = rlimit::increase_nofile_limit(u64::MAX)
+        .ok()
+        .and_then(|files| usize::try_from(files).ok());
     let files_per_member = files.unwrap_or(usize::MAX) / members.len().max(1);
     for member in members {
-        let files_per_port = files_per_member.saturating_sub(RESERVED_FILES) / member.ports.len().max(1);
-        member.server.connections_max =
-            files_per_port.max(CONNECTIONS_MIN).min(member.server.connections_max);
+        let files_per_port =
+            files_per_member.saturating_sub(RESERVED_FILES) / member.ports.len().max(1);
+        member.server.connections_max = files_per_port
+            .max(CONNECTIONS_MIN)
+            .min(member.server.connections_max);
     }
 }
 
 fn runtime() -> Result<Runtime, Explanation> {
-    tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Explanation::new)
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(Explanation::new)
 }
 
 /// Runs each member on its own thread, until all have stopped or any has failed.
@@ -96,7 +114,10 @@ fn run_all(members: Vec<Settings>) -> Result<(), Explanation> {
             // The receiver is gone once another member has failed.
             let _ = sender.send(runtime().and_then(|runtime| runtime.block_on(run::run(settings))));
         };
-        thread::Builder::new().name("member".to_owned()).spawn(member).map_err(|error| error.to_string())?;
+        thread::Builder::new()
+            .name("member".to_owned())
+            .spawn(member)
+            .map_err(|error| error.to_string())?;
     }
     drop(sender);
     ended.iter().collect()

@@ -22,12 +22,24 @@ use crate::wal_directory;
 ///
 /// # Errors
 /// A message that describes the fault in the snapshot or the flags. The directory is left as it was.
-pub async fn restore(file: &Path, settings: &Settings, flags: RestoreFlags) -> Result<(), Explanation> {
+pub async fn restore(
+    file: &Path,
+    settings: &Settings,
+    flags: RestoreFlags,
+) -> Result<(), Explanation> {
     let (data, existed) = (&settings.data, settings.data.exists());
     let directory = DataDirectory::open(data, &settings.log)?;
     check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
     check_empty(&settings.log).map_err(|error| format!("--wal-dir: {error}"))?;
-    if let Err(problem) = (Restore { file, settings, flags, directory: &directory }).run().await {
+    if let Err(problem) = (Restore {
+        file,
+        settings,
+        flags,
+        directory: &directory,
+    })
+    .run()
+    .await
+    {
         directory.discard_restore();
         if !existed {
             let _ = fs::remove_dir(data);
@@ -66,13 +78,19 @@ impl Restore<'_> {
     /// Converts the snapshot into the backup.
     fn convert(&self) -> Result<(), String> {
         let snapshot = File::open(self.file).map_err(|error| self.snapshot_error(&error))?;
-        let convert =
-            if self.flags.skips_hash_check { snapshot_to_backup_unverified } else { snapshot_to_backup };
-        let warnings = convert(snapshot, &mut self.create_backup()?).map_err(|error| match error.kind() {
-            io::ErrorKind::InvalidData => self.snapshot_error(&error),
-            _ => self.write_error(&error),
-        })?;
-        warnings.iter().for_each(|warning| eprintln!("quorate-etcd: {}", self.snapshot_error(warning)));
+        let convert = if self.flags.skips_hash_check {
+            snapshot_to_backup_unverified
+        } else {
+            snapshot_to_backup
+        };
+        let warnings =
+            convert(snapshot, &mut self.create_backup()?).map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidData => self.snapshot_error(&error),
+                _ => self.write_error(&error),
+            })?;
+        warnings
+            .iter()
+            .for_each(|warning| eprintln!("quorate-etcd: {}", self.snapshot_error(warning)));
         Ok(())
     }
 
@@ -82,7 +100,9 @@ impl Restore<'_> {
         let cluster = self.describe_backup().await?.cluster;
         let (_, mut state) = self.create_log(&log).await?;
         fs::remove_dir_all(&log).map_err(|error| self.write_error(&error))?;
-        state.bump_revision(amount).map_err(|failure| format!("--bump-revision={amount}: {}", failure.0))?;
+        state
+            .bump_revision(amount)
+            .map_err(|failure| format!("--bump-revision={amount}: {}", failure.0))?;
         let mut backup = self.create_backup()?;
         write_backup(cluster, &state, &mut backup)
             .and_then(|()| backup.flush())
@@ -93,8 +113,12 @@ impl Restore<'_> {
     async fn create_log(&self, path: &Path) -> Result<(Origin, State), String> {
         let info = self.describe_backup().await?;
         let origin = Origin::restored(self.settings, info.cluster.as_str(), info.checksum);
-        let member =
-            NewMember::new(&origin.cluster, origin.id, origin.members.iter().map(|(id, _)| *id), path);
+        let member = NewMember::new(
+            &origin.cluster,
+            origin.id,
+            origin.members.iter().map(|(id, _)| *id),
+            path,
+        );
         let engine = match self.settings.engine {
             EngineChoice::Raft => EngineKind::of::<Raft>(),
             EngineChoice::MultiPaxos => EngineKind::of::<MultiPaxos>(),
@@ -120,11 +144,15 @@ impl Restore<'_> {
     }
 
     async fn open_backup(&self) -> Result<tokio::fs::File, String> {
-        tokio::fs::File::open(self.directory.restoring()).await.map_err(|error| self.write_error(&error))
+        tokio::fs::File::open(self.directory.restoring())
+            .await
+            .map_err(|error| self.write_error(&error))
     }
 
     async fn describe_backup(&self) -> Result<BackupInfo, String> {
-        BackupInfo::read(self.open_backup().await?).await.map_err(|error| self.snapshot_error(&error))
+        BackupInfo::read(self.open_backup().await?)
+            .await
+            .map_err(|error| self.snapshot_error(&error))
     }
 
     fn snapshot_error(&self, error: &dyn Display) -> String {
@@ -132,6 +160,10 @@ impl Restore<'_> {
     }
 
     fn write_error(&self, error: &io::Error) -> String {
-        format!("{} cannot be copied into {}: {error}", self.file.display(), self.settings.data.display())
+        format!(
+            "{} cannot be copied into {}: {error}",
+            self.file.display(),
+            self.settings.data.display()
+        )
     }
 }

@@ -38,14 +38,20 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
     };
     peer_ports.connections = lifecycle.divert_roster_queries(peer_ports.connections);
     let (id, members) = (lifecycle.origin().id, &lifecycle.origin().members);
-    let (transport, credentials) = peer_ports.transport(settings, id, members).map_err(Explanation::new)?;
+    let (transport, credentials) = peer_ports
+        .transport(settings, id, members)
+        .map_err(Explanation::new)?;
     let state = State::default();
     let watches = state.watches();
     let node = lifecycle.start_node(state, transport)?;
-    let server = Server::with_config(node.clone(), watches, &settings.server).map_err(Explanation::new)?;
+    let server =
+        Server::with_config(node.clone(), watches, &settings.server).map_err(Explanation::new)?;
     let removed = lifecycle.monitor(&node, &server);
     credentials.keep_current(&node);
-    settings.retention.into_iter().for_each(|retention| server.retain(retention));
+    settings
+        .retention
+        .into_iter()
+        .for_each(|retention| server.retain(retention));
 
     let serve = async {
         let mut ports = client_ports.serve(&server, &node, settings);
@@ -78,7 +84,10 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
 
 /// Returns a future that ends at SIGTERM or SIGINT.
 fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let (mut terminate, mut interrupt) = (
+        signal(SignalKind::terminate())?,
+        signal(SignalKind::interrupt())?,
+    );
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => {}

@@ -28,7 +28,8 @@ pub fn ensure(config: &TlsConfig, content: &SelfSigned) -> Result<(), String> {
 }
 
 fn check(config: &TlsConfig) -> Result<(), Box<dyn Error>> {
-    let certificate = Certificate::parse(&fs::read(&config.certificate)?, &fs::read(&config.key)?, "")?;
+    let certificate =
+        Certificate::parse(&fs::read(&config.certificate)?, &fs::read(&config.key)?, "")?;
     let mut audit = CertificateAudit::default();
     audit.add_certificate(&certificate, &Source::from(&*config.certificate));
     Ok(audit.check()?)
@@ -36,7 +37,9 @@ fn check(config: &TlsConfig) -> Result<(), Box<dyn Error>> {
 
 fn generate(config: &TlsConfig, content: &SelfSigned) -> Result<(), Box<dyn Error>> {
     let mut params = CertificateParams::new(content.hosts.clone())?;
-    params.distinguished_name.push(DnType::CommonName, "quorate-etcd");
+    params
+        .distinguished_name
+        .push(DnType::CommonName, "quorate-etcd");
     let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed()?;
     // Valid since yesterday, because the clocks of clients may be behind.
     (params.not_before, params.not_after) = (now - DAY, now + DAY * 365 * u32::from(content.years));
@@ -47,8 +50,16 @@ fn generate(config: &TlsConfig, content: &SelfSigned) -> Result<(), Box<dyn Erro
     }
     // The certificate is written last, so that a crash never leaves it with another key.
     let _ = fs::remove_file(&config.certificate);
-    for (path, text) in [(&config.key, key.serialize_pem()), (&config.certificate, certificate.pem())] {
-        durable::replace_file(path, &path.with_extension("tmp"), text.as_bytes(), Access::OwnerOnly)?;
+    for (path, text) in [
+        (&config.key, key.serialize_pem()),
+        (&config.certificate, certificate.pem()),
+    ] {
+        durable::replace_file(
+            path,
+            &path.with_extension("tmp"),
+            text.as_bytes(),
+            Access::OwnerOnly,
+        )?;
     }
     Ok(())
 }

@@ -6,7 +6,9 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Tells the service manager that the member is ready, if the manager has asked for that.
 pub fn notify_ready() {
-    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else {
+        return;
+    };
     if let Err(error) = send(&socket, b"READY=1") {
         tracing::warn!(
             "cannot notify systemd at {}: {error}; let the member reach NOTIFY_SOCKET, or set Type=simple in its unit",

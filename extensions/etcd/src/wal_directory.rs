@@ -25,14 +25,18 @@ pub fn check(data: &Path, log: &Path) -> Result<(), Explanation> {
         Err(error) => return Err(problem(error).into()),
     };
     if let Some(previous) = previous.as_ref().filter(|_| !log.exists()) {
-        let cause = format!("the log of this member was in {previous}, and {} does not exist", log.display());
-        return Err(
-            Explanation::new(cause).with_remedy("mount its disk, correct --wal-dir, or move the log there")
+        let cause = format!(
+            "the log of this member was in {previous}, and {} does not exist",
+            log.display()
         );
+        return Err(Explanation::new(cause)
+            .with_remedy("mount its disk, correct --wal-dir, or move the log there"));
     }
     if inside.exists() && fs::canonicalize(&inside).ok() != fs::canonicalize(log).ok() {
         let cause = format!("{} and {} both exist", inside.display(), log.display());
-        return Err(Explanation::new(cause).with_remedy("correct --wal-dir, or remove the stale log"));
+        return Err(
+            Explanation::new(cause).with_remedy("correct --wal-dir, or remove the stale log")
+        );
     }
     Ok(update_record(data, log, previous)?)
 }
@@ -42,13 +46,18 @@ fn update_record(data: &Path, log: &Path, previous: Option<String>) -> Result<()
     let record = data.join(RECORD);
     let problem = |error: io::Error| format!("{}: {error}", record.display());
     if log == data.join("log") {
-        return if record.exists() { fs::remove_file(&record).map_err(problem) } else { Ok(()) };
+        return if record.exists() {
+            fs::remove_file(&record).map_err(problem)
+        } else {
+            Ok(())
+        };
     }
     let path = log.display().to_string();
     if previous.as_ref() == Some(&path) {
         return Ok(());
     }
-    durable::create_directory(log, Access::OwnerOnly).map_err(|error| format!("--wal-dir: {error}"))?;
+    durable::create_directory(log, Access::OwnerOnly)
+        .map_err(|error| format!("--wal-dir: {error}"))?;
     let temporary = record.with_extension("tmp");
     durable::replace_file(&record, &temporary, path.as_bytes(), Access::Umask)
         .map_err(|error| error.to_string())
@@ -61,22 +70,38 @@ mod tests {
     #[test]
     fn changed_flag_without_moved_log_is_refused() {
         let (data, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-        let (data, inside, outside) = (data.path(), data.path().join("log"), disk.path().join("log"));
+        let (data, inside, outside) = (
+            data.path(),
+            data.path().join("log"),
+            disk.path().join("log"),
+        );
         check(data, &inside).unwrap();
         fs::create_dir(&inside).unwrap();
         for (from, to) in [(&inside, &outside), (&outside, &inside)] {
-            assert!(check(data, to).unwrap_err().cause.contains(&format!("was in {}", from.display())));
+            assert!(
+                check(data, to)
+                    .unwrap_err()
+                    .cause
+                    .contains(&format!("was in {}", from.display()))
+            );
             fs::rename(from, to).unwrap();
             check(data, to).unwrap();
             check(data, to).unwrap();
         }
         fs::create_dir(&outside).unwrap();
-        assert!(check(data, &outside).unwrap_err().cause.contains("both exist"));
+        assert!(
+            check(data, &outside)
+                .unwrap_err()
+                .cause
+                .contains("both exist")
+        );
     }
 
     #[cfg(target_os = "linux")]
     #[test]
     fn wal_directory_is_durable_on_any_file_system() {
-        ::tests::strace::check_directory_creation(|log| check(tempfile::tempdir().unwrap().path(), log));
+        ::tests::strace::check_directory_creation(|log| {
+            check(tempfile::tempdir().unwrap().path(), log)
+        });
     }
 }

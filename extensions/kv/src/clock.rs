@@ -11,5 +11,7 @@ pub(crate) fn wall_time() -> LogTime {
 
 /// Returns the time since the Unix epoch.
 pub(crate) fn since_unix_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
 }

@@ -75,7 +75,10 @@ pub(crate) enum ListenerTls {}
 
 #[cfg(not(feature = "tls"))]
 impl ListenerTls {
-    pub(crate) fn accept(&self, _: TcpStream) -> Ready<io::Result<(TcpStream, Option<Permission>)>> {
+    pub(crate) fn accept(
+        &self,
+        _: TcpStream,
+    ) -> Ready<io::Result<(TcpStream, Option<Permission>)>> {
         match *self {}
     }
 
@@ -106,7 +109,10 @@ pub(crate) fn client_tls_from(authority: &Path) -> Result<ClientTls, String> {
     #[cfg(feature = "tls")]
     return ClientTls::from_file(authority).map_err(|error| error.to_string());
     #[cfg(not(feature = "tls"))]
-    Err(format!("this kv was built without TLS, and cannot use {}", authority.display()))
+    Err(format!(
+        "this kv was built without TLS, and cannot use {}",
+        authority.display()
+    ))
 }
 
 impl Credentials {
@@ -120,16 +126,32 @@ impl Credentials {
         }
         #[cfg(feature = "tls")]
         {
-            let tls = self.load_member_tls(&reloader).map_err(|error| error.to_string())?;
-            let client_tls = self.load_client_tls(&reloader).map_err(|error| error.to_string())?;
-            Ok(LoadedCredentials { secret, tls, client_tls, reloader })
+            let tls = self
+                .load_member_tls(&reloader)
+                .map_err(|error| error.to_string())?;
+            let client_tls = self
+                .load_client_tls(&reloader)
+                .map_err(|error| error.to_string())?;
+            Ok(LoadedCredentials {
+                secret,
+                tls,
+                client_tls,
+                reloader,
+            })
         }
         #[cfg(not(feature = "tls"))]
-        match [("--tls-cert", &self.tls_cert), ("--client-tls-cert", &self.client_tls_cert)]
-            .into_iter()
-            .find(|(_, file)| file.is_some())
+        match [
+            ("--tls-cert", &self.tls_cert),
+            ("--client-tls-cert", &self.client_tls_cert),
+        ]
+        .into_iter()
+        .find(|(_, file)| file.is_some())
         {
-            None => Ok(LoadedCredentials { secret, client_tls: None, reloader }),
+            None => Ok(LoadedCredentials {
+                secret,
+                client_tls: None,
+                reloader,
+            }),
             Some((option, _)) => Err(format!(
                 "this kv was built without TLS; build it with the feature tls, or leave {option} out"
             )),
@@ -140,12 +162,17 @@ impl Credentials {
 #[cfg(feature = "tls")]
 impl Credentials {
     fn load_member_tls(&self, reloader: &Reloader) -> Result<Option<Tls>, TransportError> {
-        let (Some(certificate), Some(key), Some(authority)) = (&self.tls_cert, &self.tls_key, &self.tls_ca)
+        let (Some(certificate), Some(key), Some(authority)) =
+            (&self.tls_cert, &self.tls_key, &self.tls_ca)
         else {
             return Ok(None);
         };
         let tls = Tls::from_files(certificate, key, authority)?;
-        let tls = if self.tls_verify_hosts { tls.naming_hosts() } else { tls };
+        let tls = if self.tls_verify_hosts {
+            tls.naming_hosts()
+        } else {
+            tls
+        };
         let shared = tls.clone();
         add_certificate(reloader, "members", move || shared.reload());
         Ok(Some(tls))
@@ -155,11 +182,15 @@ impl Credentials {
         let (Some(certificate), Some(key)) = (&self.client_tls_cert, &self.client_tls_key) else {
             return Ok(None);
         };
-        let members_authority = self.tls_ca.as_ref().filter(|_| self.tls_cert == self.client_tls_cert);
+        let members_authority = self
+            .tls_ca
+            .as_ref()
+            .filter(|_| self.tls_cert == self.client_tls_cert);
         let issuer = self.client_tls_issuer.as_ref().or(members_authority);
-        let tls = issuer
-            .into_iter()
-            .try_fold(ListenerTls::from_files(certificate, key)?, ListenerTls::issued_by)?;
+        let tls = issuer.into_iter().try_fold(
+            ListenerTls::from_files(certificate, key)?,
+            ListenerTls::issued_by,
+        )?;
         let shared = tls.clone();
         add_certificate(reloader, "clients", move || shared.reload());
         Ok(Some(tls))

@@ -47,7 +47,12 @@
 //! | `cli` | the command line and its subcommands |
 
 // The root package has this crate as a dev-dependency under any combination of features.
-#![cfg(all(feature = "__engine", feature = "tcp", feature = "file", feature = "client"))]
+#![cfg(all(
+    feature = "__engine",
+    feature = "tcp",
+    feature = "file",
+    feature = "client"
+))]
 
 mod cli;
 mod clock;

@@ -44,7 +44,10 @@ impl Reloader {
     pub(crate) fn add_secret(&self, option: &'static str, secret: Secret) {
         self.add(option, move || {
             secret.reload().map_err(|error| error.to_string())?;
-            Ok(format!("{option} was read again; accepted secrets: {}", secret.accepted_count()))
+            Ok(format!(
+                "{option} was read again; accepted secrets: {}",
+                secret.accepted_count()
+            ))
         });
     }
 
@@ -55,7 +58,9 @@ impl Reloader {
 
     /// Adds the failures of the last reload to a health check.
     pub(crate) fn check_health(&self, findings: &mut Findings) {
-        findings.conditions.extend_from_slice(&lock(&self.0.failures));
+        findings
+            .conditions
+            .extend_from_slice(&lock(&self.0.failures));
     }
 
     /// Spawns a task that reloads all credentials on every SIGHUP. Fails if the signal handler cannot be installed.
@@ -72,7 +77,12 @@ impl Reloader {
     }
 
     fn reload(&self) {
-        let node = self.0.node.get().map(|id| format!("node {id}: ")).unwrap_or_default();
+        let node = self
+            .0
+            .node
+            .get()
+            .map(|id| format!("node {id}: "))
+            .unwrap_or_default();
         let credentials = lock(&self.0.credentials);
         if credentials.is_empty() {
             console::print(format_args!(
@@ -88,8 +98,11 @@ impl Reloader {
                         "{node}for {subject}: {error}; it keeps the previous credentials"
                     ));
                     let cause = format!("the reload for {subject} failed: {error}");
-                    let remedy = "correct the file, and send SIGHUP again before the member restarts";
-                    failures.push(Condition::warning(ProblemKind::Other, cause, remedy).subject(*subject));
+                    let remedy =
+                        "correct the file, and send SIGHUP again before the member restarts";
+                    failures.push(
+                        Condition::warning(ProblemKind::Other, cause, remedy).subject(*subject),
+                    );
                 }
             }
         }

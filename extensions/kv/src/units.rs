@@ -15,19 +15,33 @@ pub(crate) fn bytes(text: &str) -> Result<usize, String> {
 /// Parses a duration such as 2000, 500ms or 1.5s into milliseconds within `range`. Rounds up.
 pub(crate) fn milliseconds(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let (least, most) = range.into_inner();
-    whole_units(duration::milliseconds(text), Duration::from_millis(1), least..=most)
-        .ok_or_else(|| format!("write it in milliseconds, {least} to {most}, or with a unit, such as 1.5s"))
+    whole_units(
+        duration::milliseconds(text),
+        Duration::from_millis(1),
+        least..=most,
+    )
+    .ok_or_else(|| {
+        format!("write it in milliseconds, {least} to {most}, or with a unit, such as 1.5s")
+    })
 }
 
 /// Parses a duration such as 30, 30s or 1h30m into seconds within `range`. Rounds up.
 pub(crate) fn seconds(text: &str, range: RangeInclusive<u64>) -> Result<u64, String> {
     let (least, most) = range.into_inner();
-    whole_units(duration::seconds(text), Duration::from_secs(1), least..=most)
-        .ok_or_else(|| format!("write it in seconds, {least} to {most}, or with a unit, such as 1h30m"))
+    whole_units(
+        duration::seconds(text),
+        Duration::from_secs(1),
+        least..=most,
+    )
+    .ok_or_else(|| format!("write it in seconds, {least} to {most}, or with a unit, such as 1h30m"))
 }
 
 /// Rounds `time` up to a number of `unit`s. Returns `None` if the exact time is outside of `range`.
-fn whole_units(time: Result<Duration, String>, unit: Duration, range: RangeInclusive<u64>) -> Option<u64> {
+fn whole_units(
+    time: Result<Duration, String>,
+    unit: Duration,
+    range: RangeInclusive<u64>,
+) -> Option<u64> {
     let (nanos, unit) = (time.ok()?.as_nanos(), unit.as_nanos());
     let units = u64::try_from(nanos.div_ceil(unit)).ok()?;
     (range.contains(&units) && nanos >= u128::from(*range.start()) * unit).then_some(units)
@@ -35,7 +49,9 @@ fn whole_units(time: Result<Duration, String>, unit: Duration, range: RangeInclu
 
 /// Parses a member ID.
 pub(crate) fn member_id(text: &str) -> Result<u64, &'static str> {
-    text.trim().parse().map_err(|_| "a member is named by its number, such as 1")
+    text.trim()
+        .parse()
+        .map_err(|_| "a member is named by its number, such as 1")
 }
 
 /// Parses the name of a cluster or a zone.
@@ -59,10 +75,29 @@ mod tests {
     #[test]
     fn bytes_with_redis_units_parse() {
         let inputs = ["1048576", "1_000", "64k", "64kb", "1MB", "1 MiB", "2g"];
-        let expected_values = [1 << 20, 1000, 64_000, 64 << 10, 1 << 20, 1 << 20, 2_000_000_000];
+        let expected_values = [
+            1 << 20,
+            1000,
+            64_000,
+            64 << 10,
+            1 << 20,
+            1 << 20,
+            2_000_000_000,
+        ];
         assert_eq!(inputs.map(bytes), expected_values.map(Ok));
-        for wrong in ["", "MB", "1.5", "-1", "1xb", "99999999999999999999", "99999999999g"] {
-            assert!(bytes(wrong).is_err_and(|message| message.contains("such as 1048576 or 1mb")), "{wrong}");
+        for wrong in [
+            "",
+            "MB",
+            "1.5",
+            "-1",
+            "1xb",
+            "99999999999999999999",
+            "99999999999g",
+        ] {
+            assert!(
+                bytes(wrong).is_err_and(|message| message.contains("such as 1048576 or 1mb")),
+                "{wrong}"
+            );
         }
     }
 
@@ -74,26 +109,46 @@ mod tests {
             [2000, 500, 2000, 2000, 60_000, 1500].map(Ok)
         );
         for wrong in ["", "2", "2h", "399.5", "11min", "18446744073709551615min"] {
-            assert!(within(wrong).is_err_and(|message| message.contains("400 to 600000")), "{wrong}");
+            assert!(
+                within(wrong).is_err_and(|message| message.contains("400 to 600000")),
+                "{wrong}"
+            );
         }
     }
 
     #[test]
     fn seconds_with_optional_unit_parse_within_range() {
         let within = |text| seconds(text, 1..=86_400);
-        assert_eq!(["30", "30s", "5 min", "1d", "1.5s"].map(within), [30, 30, 300, 86_400, 2].map(Ok));
+        assert_eq!(
+            ["30", "30s", "5 min", "1d", "1.5s"].map(within),
+            [30, 30, 300, 86_400, 2].map(Ok)
+        );
         for wrong in ["", "0", "25h", "500ms", "-1", "18446744073709551615h"] {
-            assert!(within(wrong).is_err_and(|message| message.contains("1 to 86400")), "{wrong}");
+            assert!(
+                within(wrong).is_err_and(|message| message.contains("1 to 86400")),
+                "{wrong}"
+            );
         }
     }
 
     #[test]
     fn connect_address_bare_port_is_loopback() {
         let inputs = ["6401", ":6401", "localhost:6401", "tcp://10.0.0.1:6401/"];
-        let expected_values = ["127.0.0.1:6401", "127.0.0.1:6401", "localhost:6401", "10.0.0.1:6401"];
-        assert_eq!(inputs.map(connect_address), expected_values.map(|address| Ok(address.to_owned())));
+        let expected_values = [
+            "127.0.0.1:6401",
+            "127.0.0.1:6401",
+            "localhost:6401",
+            "10.0.0.1:6401",
+        ];
+        assert_eq!(
+            inputs.map(connect_address),
+            expected_values.map(|address| Ok(address.to_owned()))
+        );
         for wrong in ["", "node-1", "0", "node-1:0"] {
-            assert!(connect_address(wrong).is_err_and(|message| message.contains("write ")), "{wrong}");
+            assert!(
+                connect_address(wrong).is_err_and(|message| message.contains("write ")),
+                "{wrong}"
+            );
         }
     }
 
@@ -116,10 +171,26 @@ mod tests {
 
     #[test]
     fn listen_address_bare_port_is_all_interfaces() {
-        let inputs = ["7000", ":7000", "*:7000", "0.0.0.0:7000", "[::1]:7000", "tcp://node-1:7000/"];
-        let expected_values =
-            ["0.0.0.0:7000", "0.0.0.0:7000", "0.0.0.0:7000", "0.0.0.0:7000", "[::1]:7000", "node-1:7000"];
-        assert_eq!(inputs.map(listen_address), expected_values.map(|address| Ok(address.to_owned())));
+        let inputs = [
+            "7000",
+            ":7000",
+            "*:7000",
+            "0.0.0.0:7000",
+            "[::1]:7000",
+            "tcp://node-1:7000/",
+        ];
+        let expected_values = [
+            "0.0.0.0:7000",
+            "0.0.0.0:7000",
+            "0.0.0.0:7000",
+            "0.0.0.0:7000",
+            "[::1]:7000",
+            "node-1:7000",
+        ];
+        assert_eq!(
+            inputs.map(listen_address),
+            expected_values.map(|address| Ok(address.to_owned()))
+        );
         for wrong in ["", "node-1", "70000", "node-1:port"] {
             assert!(listen_address(wrong).is_err(), "{wrong}");
         }

@@ -42,7 +42,11 @@ fn put(store: &mut Store, number: u64) {
     let key = format!("key:{:08}", number % KEYS);
     assert_eq!(key.len(), KEY_BYTES);
     let value = Bytes::from(vec![number as u8; VALUE_BYTES]);
-    let at = ApplyContext { index: Index(1), offset: 0, time: LogTime(1) };
+    let at = ApplyContext {
+        index: Index(1),
+        offset: 0,
+        time: LogTime(1),
+    };
     store.apply(at, Step::SetMany(vec![(key.into(), value)]).into());
 }
 
@@ -68,13 +72,25 @@ fn snapshot_under_writes_copies_little_beyond_overwritten_pairs() {
     let mut store = filled();
     let before = allocated_bytes();
     let snapshot = store.snapshot();
-    assert!(allocated_bytes() - before < 1024, "a snapshot is taken by sharing");
+    assert!(
+        allocated_bytes() - before < 1024,
+        "a snapshot is taken by sharing"
+    );
     (0..OVERWRITTEN).for_each(|number| put(&mut store, number * 49));
-    let overhead =
-        (allocated_bytes() - before) / OVERWRITTEN as usize - (PAIR_BYTES + KEY_BYTES + VALUE_BYTES);
-    assert!(overhead <= 640, "each value that is overwritten costs {overhead} bytes beside itself");
+    let overhead = (allocated_bytes() - before) / OVERWRITTEN as usize
+        - (PAIR_BYTES + KEY_BYTES + VALUE_BYTES);
+    assert!(
+        overhead <= 640,
+        "each value that is overwritten costs {overhead} bytes beside itself"
+    );
     let while_writing = allocated_bytes();
     snapshot.write_to(&mut io::sink()).unwrap();
-    assert!(allocated_bytes() < while_writing, "the snapshot frees its copies");
-    assert!(allocated_bytes() - before < 64 * OVERWRITTEN as usize, "no other memory is retained");
+    assert!(
+        allocated_bytes() < while_writing,
+        "the snapshot frees its copies"
+    );
+    assert!(
+        allocated_bytes() - before < 64 * OVERWRITTEN as usize,
+        "no other memory is retained"
+    );
 }

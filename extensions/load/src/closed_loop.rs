@@ -70,5 +70,8 @@ where
         all += completed as f64;
         latencies.into_iter().for_each(|time| latency.record(time));
     }
-    Ok(Outcome { per_second: all / counted.as_secs_f64(), latency })
+    Ok(Outcome {
+        per_second: all / counted.as_secs_f64(),
+        latency,
+    })
 }

@@ -19,12 +19,18 @@ pub struct Series {
 impl Series {
     /// Creates a series without steps.
     pub fn new(name: impl Into<String>) -> Self {
-        Self { name: name.into(), steps: Vec::new() }
+        Self {
+            name: name.into(),
+            steps: Vec::new(),
+        }
     }
 
     /// Returns the step with the highest rate that succeeded with a p99 latency of at most `bound`.
     pub fn highest_within(&self, bound: Duration) -> Option<&Step> {
-        self.steps.iter().filter(|step| step.is_within(bound)).max_by_key(|step| step.offered_per_second)
+        self.steps
+            .iter()
+            .filter(|step| step.is_within(bound))
+            .max_by_key(|step| step.offered_per_second)
     }
 
     pub(crate) fn by_rate(&self) -> Vec<&Step> {
@@ -51,7 +57,11 @@ impl Ladder {
         let mut rates: Vec<u32> = rates.into_iter().collect();
         rates.sort_unstable();
         rates.dedup();
-        Self { rates, bound, bisections: 0 }
+        Self {
+            rates,
+            bound,
+            bisections: 0,
+        }
     }
 
     /// Creates a ladder that doubles the rate from `first` up to `last`, followed by 2 bisections.
@@ -72,16 +82,25 @@ impl Ladder {
     pub fn next_rate(&self, series: &Series) -> Option<u32> {
         let mut has_previous_failed = false;
         let knee = series.steps.iter().position(|step| {
-            let has_failed_twice = std::mem::replace(&mut has_previous_failed, step.failed) && step.failed;
-            has_failed_twice || step.errors + step.timeouts > 0 || step.p50_ms > milliseconds(self.bound)
+            let has_failed_twice =
+                std::mem::replace(&mut has_previous_failed, step.failed) && step.failed;
+            has_failed_twice
+                || step.errors + step.timeouts > 0
+                || step.p50_ms > milliseconds(self.bound)
         });
-        let rising = knee.map_or(usize::MAX, |knee| knee + 1).min(self.rates.len());
+        let rising = knee
+            .map_or(usize::MAX, |knee| knee + 1)
+            .min(self.rates.len());
         let Some(bisected) = series.steps.len().checked_sub(rising) else {
             return self.rates.get(series.steps.len()).copied();
         };
         let low = series.highest_within(self.bound)?.offered_per_second;
-        let high =
-            series.steps.iter().map(|step| step.offered_per_second).filter(|rate| *rate > low).min()?;
+        let high = series
+            .steps
+            .iter()
+            .map(|step| step.offered_per_second)
+            .filter(|rate| *rate > low)
+            .min()?;
         (bisected < self.bisections && high - low > 1).then(|| low.midpoint(high))
     }
 }

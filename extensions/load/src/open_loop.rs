@@ -77,7 +77,12 @@ impl Step {
 impl OpenLoop {
     /// Creates the default settings for a measurement of `duration`.
     pub fn new(duration: Duration) -> Self {
-        Self { warm_up: duration / 5, duration, timeout: Duration::from_secs(5), in_flight_max: 16_384 }
+        Self {
+            warm_up: duration / 5,
+            duration,
+            timeout: Duration::from_secs(5),
+            in_flight_max: 16_384,
+        }
     }
 
     /// Calls `request` `rate` times per second, and runs each returned future as a task. Dropping the run aborts these tasks.
@@ -89,7 +94,10 @@ impl OpenLoop {
         E: Display,
     {
         self.validate(rate)?;
-        let schedule = Schedule { start: Instant::now(), rate };
+        let schedule = Schedule {
+            start: Instant::now(),
+            rate,
+        };
         let ticker = Ticker::start(schedule)?;
         let first_measured = schedule.requests_in(self.warm_up);
         let measured = schedule.requests_in(self.duration);
@@ -99,7 +107,11 @@ impl OpenLoop {
             let mut burst = 0;
             for number in 0..first_measured + measured {
                 let (due, is_measured) = (schedule.due(number), number >= first_measured);
-                burst = if ticker.wait_until(due).await { 0 } else { burst + 1 };
+                burst = if ticker.wait_until(due).await {
+                    0
+                } else {
+                    burst + 1
+                };
                 if burst % BURST_REQUESTS_MAX == BURST_REQUESTS_MAX - 1 {
                     yield_now().await;
                 }
@@ -115,7 +127,12 @@ impl OpenLoop {
                 in_flight.spawn(async move {
                     let sent = Instant::now();
                     let error = response.await.err().map(|error| error.to_string());
-                    is_measured.then(|| Response { due, sent, received: Instant::now(), error })
+                    is_measured.then(|| Response {
+                        due,
+                        sent,
+                        received: Instant::now(),
+                        error,
+                    })
                 });
             }
             drop(ticker);
@@ -171,21 +188,26 @@ struct Ticker {
 impl Ticker {
     fn start(schedule: Schedule) -> io::Result<Self> {
         let (tick, (running, stopped)) = (Arc::new(Notify::new()), mpsc::channel());
-        let ticker = Self { tick: Arc::clone(&tick), _running: running };
+        let ticker = Self {
+            tick: Arc::clone(&tick),
+            _running: running,
+        };
         let start = schedule.start.into_std();
-        thread::Builder::new().name("load-ticker".to_owned()).spawn(move || {
-            let mut earliest = Duration::from_nanos(1);
-            loop {
-                let due = schedule.due(schedule.requests_in(earliest)).into_std();
-                let wait = due.saturating_duration_since(std::time::Instant::now());
-                if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
-                    return;
+        thread::Builder::new()
+            .name("load-ticker".to_owned())
+            .spawn(move || {
+                let mut earliest = Duration::from_nanos(1);
+                loop {
+                    let due = schedule.due(schedule.requests_in(earliest)).into_std();
+                    let wait = due.saturating_duration_since(std::time::Instant::now());
+                    if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
+                        return;
+                    }
+                    // Read the clock before the tick, so that every request that is due later gets another tick.
+                    earliest = start.elapsed().max(due - start + TICK_MIN);
+                    tick.notify_one();
                 }
-                // Read the clock before the tick, so that every request that is due later gets another tick.
-                earliest = start.elapsed().max(due - start + TICK_MIN);
-                tick.notify_one();
-            }
-        })?;
+            })?;
         Ok(ticker)
     }
 
@@ -227,7 +249,15 @@ struct Tally {
 impl Tally {
     /// Records a response. `None` is a response of the warm-up.
     fn record(&mut self, response: Option<Response>) {
-        let Some(Response { due, sent, received, error }) = response else { return };
+        let Some(Response {
+            due,
+            sent,
+            received,
+            error,
+        }) = response
+        else {
+            return;
+        };
         self.send_lag.record(sent - due);
         if let Some(error) = error {
             self.errors += 1;
@@ -242,7 +272,9 @@ impl Tally {
     fn finish(self, rate: u32, requests: u64) -> Step {
         let (succeeded, offered) = (self.latency.count(), f64::from(rate));
         // The span of the responses excludes the latency itself, so a long round trip does not lower the rate.
-        let span = self.span.map_or(0.0, |(first, last)| (last - first).as_secs_f64() + 1.0 / offered);
+        let span = self.span.map_or(0.0, |(first, last)| {
+            (last - first).as_secs_f64() + 1.0 / offered
+        });
         let achieved_per_second = succeeded as f64 / span.max(requests as f64 / offered);
         Step {
             offered_per_second: rate,

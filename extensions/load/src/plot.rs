@@ -26,8 +26,11 @@ const FOREGROUND: RGBColor = RGBColor(40, 40, 40);
 
 /// The name of a percentile, and the function that reads it from a step.
 type Percentile = (&'static str, fn(&Step) -> f64);
-const PERCENTILES: [Percentile; 3] =
-    [("p50", |step| step.p50_ms), ("p99", |step| step.p99_ms), ("p99.9", |step| step.p999_ms)];
+const PERCENTILES: [Percentile; 3] = [
+    ("p50", |step| step.p50_ms),
+    ("p99", |step| step.p99_ms),
+    ("p99.9", |step| step.p999_ms),
+];
 
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
 type Drawn = Result<(), DrawingAreaErrorKind<io::Error>>;
@@ -41,12 +44,16 @@ pub fn plot(reports: &[Report]) -> io::Result<String> {
 
 fn draw(reports: &[Report], svg: &mut String) -> Drawn {
     let rows = reports.len().max(1);
-    let root = SVGBackend::with_string(svg, (WIDTH, REPORT_HEIGHT * rows as u32)).into_drawing_area();
+    let root =
+        SVGBackend::with_string(svg, (WIDTH, REPORT_HEIGHT * rows as u32)).into_drawing_area();
     root.fill(&WHITE)?;
     for (report, row) in reports.iter().zip(root.split_evenly((rows, 1))) {
         let (heading, charts) = row.split_vertically(HEADING_HEIGHT);
         draw_heading(report, &heading)?;
-        for (percentile, area) in PERCENTILES.into_iter().zip(charts.split_evenly((1, PERCENTILES.len()))) {
+        for (percentile, area) in PERCENTILES
+            .into_iter()
+            .zip(charts.split_evenly((1, PERCENTILES.len())))
+        {
             draw_chart(report, percentile, &area)?;
         }
     }
@@ -66,16 +73,28 @@ fn draw_heading(report: &Report, area: &Area<'_>) -> Drawn {
     for (series, colour) in report.series.iter().zip(COLOURS.iter().cycle()) {
         area.draw(&Circle::new(label(&series.name)?, 4, colour.filled()))?;
     }
-    area.draw(&Cross::new(label("failed step")?, 4, FOREGROUND.stroke_width(2)))?;
+    area.draw(&Cross::new(
+        label("failed step")?,
+        4,
+        FOREGROUND.stroke_width(2),
+    ))?;
     let (x, y) = label("latency bound")?;
     area.draw(&PathElement::new([(x - 8, y), (x + 6, y)], FOREGROUND))
 }
 
 fn draw_chart(report: &Report, (name, latency): Percentile, area: &Area<'_>) -> Drawn {
-    let steps = || report.series.iter().flat_map(|series| &series.steps).filter(|step| step.succeeded > 0);
+    let steps = || {
+        report
+            .series
+            .iter()
+            .flat_map(|series| &series.steps)
+            .filter(|step| step.succeeded > 0)
+    };
     let rates = LogAxis::around(steps().map(|step| f64::from(step.offered_per_second)));
     // All charts of a report share their axes.
-    let latencies = steps().flat_map(|step| [step.p50_ms, step.p999_ms]).chain([report.latency_bound_ms]);
+    let latencies = steps()
+        .flat_map(|step| [step.p50_ms, step.p999_ms])
+        .chain([report.latency_bound_ms]);
     let Range { start, end } = rates.range();
     let mut chart = ChartBuilder::on(area)
         .margin(8)
@@ -95,16 +114,30 @@ fn draw_chart(report: &Report, (name, latency): Percentile, area: &Area<'_>) -> 
         .label_style(font(14))
         .draw()?;
     if name == "p99" {
-        chart.draw_series(LineSeries::new([start, end].map(|x| (x, report.latency_bound_ms)), FOREGROUND))?;
+        chart.draw_series(LineSeries::new(
+            [start, end].map(|x| (x, report.latency_bound_ms)),
+            FOREGROUND,
+        ))?;
     }
     let point = |step: &&Step| (f64::from(step.offered_per_second), latency(step));
     for (series, colour) in report.series.iter().zip(COLOURS.iter().cycle()) {
         let mut steps = series.by_rate();
         steps.retain(|step| step.succeeded > 0);
-        chart.draw_series(LineSeries::new(steps.iter().map(point), colour.stroke_width(2)))?;
+        chart.draw_series(LineSeries::new(
+            steps.iter().map(point),
+            colour.stroke_width(2),
+        ))?;
         let (failed, passed): (Vec<_>, Vec<_>) = steps.into_iter().partition(|step| step.failed);
-        chart.draw_series(passed.iter().map(|step| Circle::new(point(step), 3, colour.filled())))?;
-        chart.draw_series(failed.iter().map(|step| Cross::new(point(step), 5, colour.stroke_width(2))))?;
+        chart.draw_series(
+            passed
+                .iter()
+                .map(|step| Circle::new(point(step), 3, colour.filled())),
+        )?;
+        chart.draw_series(
+            failed
+                .iter()
+                .map(|step| Cross::new(point(step), 5, colour.stroke_width(2))),
+        )?;
     }
     Ok(())
 }
@@ -121,12 +154,26 @@ impl LogAxis {
     const LABELS_MAX: usize = 7;
 
     fn around(values: impl Iterator<Item = f64>) -> Self {
-        let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), it| (low.min(it), high.max(it)));
-        let (low, high) = if low <= high { (low, high) } else { (1.0, 10.0) };
-        let round: Vec<f64> =
-            (-3..11).flat_map(|power| [1.0, 2.0, 5.0].map(|it| it * 10_f64.powi(power))).collect();
-        let first = round.iter().rposition(|it| *it <= low).unwrap_or(0).min(round.len() - 2);
-        let last = round.iter().position(|it| *it >= high).unwrap_or(round.len() - 1);
+        let (low, high) = values.fold((f64::MAX, f64::MIN), |(low, high), it| {
+            (low.min(it), high.max(it))
+        });
+        let (low, high) = if low <= high {
+            (low, high)
+        } else {
+            (1.0, 10.0)
+        };
+        let round: Vec<f64> = (-3..11)
+            .flat_map(|power| [1.0, 2.0, 5.0].map(|it| it * 10_f64.powi(power)))
+            .collect();
+        let first = round
+            .iter()
+            .rposition(|it| *it <= low)
+            .unwrap_or(0)
+            .min(round.len() - 2);
+        let last = round
+            .iter()
+            .position(|it| *it >= high)
+            .unwrap_or(round.len() - 1);
         Self(round[first..=last.max(first + 1)].to_vec())
     }
 }

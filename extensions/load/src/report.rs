@@ -7,7 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Series, Step, milliseconds};
 
-const COLUMNS: [&str; 6] = ["offered/s", "achieved/s", "p50 ms", "p99 ms", "p99.9 ms", "max ms"];
+const COLUMNS: [&str; 6] = [
+    "offered/s",
+    "achieved/s",
+    "p50 ms",
+    "p99 ms",
+    "p99.9 ms",
+    "max ms",
+];
 
 /// Series that were measured under the same conditions. `Display` prints the table and the summary.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -24,7 +31,11 @@ pub struct Report {
 impl Report {
     /// Creates a report whose summary has the highest rate of each series with a p99 latency of at most `bound`.
     pub fn new(title: impl Into<String>, bound: Duration, series: Vec<Series>) -> Self {
-        Self { title: title.into(), latency_bound_ms: milliseconds(bound), series }
+        Self {
+            title: title.into(),
+            latency_bound_ms: milliseconds(bound),
+            series,
+        }
     }
 
     /// Returns the first 2 lines of the table.
@@ -32,13 +43,21 @@ impl Report {
         let width = self.name_width();
         let names = COLUMNS.map(|name| format!("{name:>10}")).join(" | ");
         let rules = COLUMNS.map(|_| "-----------:").join("|");
-        format!("| {:width$} | {names} | result |\n|-{:-<width$}-|{rules}|--------|", "", "")
+        format!(
+            "| {:width$} | {names} | result |\n|-{:-<width$}-|{rules}|--------|",
+            "", ""
+        )
     }
 
     /// Returns the line of the table for a step of the series `name`.
     pub fn row(&self, name: &str, step: &Step) -> String {
-        let latencies = [step.p50_ms, step.p99_ms, step.p999_ms, step.max_ms]
-            .map(|ms| if step.succeeded == 0 { format!("{:>10}", "-") } else { format!("{ms:>10.2}") });
+        let latencies = [step.p50_ms, step.p99_ms, step.p999_ms, step.max_ms].map(|ms| {
+            if step.succeeded == 0 {
+                format!("{:>10}", "-")
+            } else {
+                format!("{ms:>10.2}")
+            }
+        });
         let result = match step {
             Step { errors: 1.., .. } => format!("failed: {} errors", step.errors),
             Step { timeouts: 1.., .. } => format!("failed: {} timeouts", step.timeouts),
@@ -46,8 +65,11 @@ impl Report {
             _ if step.is_within(self.bound()) => "ok".to_owned(),
             _ => "p99 above the bound".to_owned(),
         };
-        let (offered, achieved, width) =
-            (step.offered_per_second, step.achieved_per_second, self.name_width());
+        let (offered, achieved, width) = (
+            step.offered_per_second,
+            step.achieved_per_second,
+            self.name_width(),
+        );
         format!(
             "| {name:width$} | {offered:>10} | {achieved:>10.0} | {} | {result:6} |",
             latencies.join(" | ")
@@ -56,16 +78,38 @@ impl Report {
 
     /// Returns a list with the highest rate within the bound, and the first error, of each series that has steps.
     pub fn summary(&self) -> String {
-        let mut lines = vec![format!("Highest rate with a p99 of at most {} ms:", self.latency_bound_ms)];
+        let mut lines = vec![format!(
+            "Highest rate with a p99 of at most {} ms:",
+            self.latency_bound_ms
+        )];
         for series in self.series.iter().filter(|series| !series.steps.is_empty()) {
-            let highest = series.highest_within(self.bound()).map_or("none".to_owned(), |step| {
-                let Step { offered_per_second: rate, p50_ms, p99_ms, .. } = step;
-                let is_last = series.steps.iter().all(|other| other.offered_per_second <= *rate);
-                let note = if is_last { "; no higher rate was measured" } else { "" };
-                format!("{rate}/s (p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms{note})")
-            });
-            let error = series.steps.iter().find_map(|step| step.first_error.as_ref());
-            let error = error.map(|error| format!("; first error: {error}")).unwrap_or_default();
+            let highest = series
+                .highest_within(self.bound())
+                .map_or("none".to_owned(), |step| {
+                    let Step {
+                        offered_per_second: rate,
+                        p50_ms,
+                        p99_ms,
+                        ..
+                    } = step;
+                    let is_last = series
+                        .steps
+                        .iter()
+                        .all(|other| other.offered_per_second <= *rate);
+                    let note = if is_last {
+                        "; no higher rate was measured"
+                    } else {
+                        ""
+                    };
+                    format!("{rate}/s (p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms{note})")
+                });
+            let error = series
+                .steps
+                .iter()
+                .find_map(|step| step.first_error.as_ref());
+            let error = error
+                .map(|error| format!("; first error: {error}"))
+                .unwrap_or_default();
             lines.push(format!("* {}: {highest}{error}", series.name));
         }
         lines.join("\n")
@@ -76,7 +120,11 @@ impl Report {
     }
 
     fn name_width(&self) -> usize {
-        self.series.iter().map(|series| series.name.chars().count()).max().unwrap_or(0)
+        self.series
+            .iter()
+            .map(|series| series.name.chars().count())
+            .max()
+            .unwrap_or(0)
     }
 }
 

@@ -30,7 +30,10 @@ async fn step_with_workers(workers: usize, rate: u32) -> Step {
             respond_after(ms(10)).await
         }
     };
-    OpenLoop::new(ms(2000)).run(rate, request).await.expect("valid settings")
+    OpenLoop::new(ms(2000))
+        .run(rate, request)
+        .await
+        .expect("valid settings")
 }
 
 /// Runs a step of 10 s after a warm-up of 2 s, against a server that responds at once except for 1 s from `stall`.
@@ -45,13 +48,29 @@ async fn step_with_stall(stall: Duration, in_flight_max: usize) -> Step {
             Response::Ok(())
         }
     };
-    OpenLoop { in_flight_max, ..OpenLoop::new(ms(10_000)) }.run(100, request).await.expect("valid settings")
+    OpenLoop {
+        in_flight_max,
+        ..OpenLoop::new(ms(10_000))
+    }
+    .run(100, request)
+    .await
+    .expect("valid settings")
 }
 
 #[tokio::test(start_paused = true)]
 async fn open_loop_with_long_round_trip_achieves_its_rate() {
-    let step = OpenLoop::new(ms(1000)).run(500, || respond_after(ms(300))).await.expect("valid settings");
-    assert_eq!((step.succeeded, step.failed, step.achieved_per_second.round() as i64), (500, false, 500));
+    let step = OpenLoop::new(ms(1000))
+        .run(500, || respond_after(ms(300)))
+        .await
+        .expect("valid settings");
+    assert_eq!(
+        (
+            step.succeeded,
+            step.failed,
+            step.achieved_per_second.round() as i64
+        ),
+        (500, false, 500)
+    );
     assert!(step.p50_ms >= 300.0 && step.max_ms < 302.0, "{step:?}");
 }
 
@@ -59,7 +78,10 @@ async fn open_loop_with_long_round_trip_achieves_its_rate() {
 async fn stall_shows_in_p99_even_with_one_request_in_flight() {
     for in_flight_max in [1, 1000] {
         let step = step_with_stall(ms(5000), in_flight_max).await;
-        assert!(step.p50_ms < 2.0 && (880.0..920.0).contains(&step.p99_ms), "{step:?}");
+        assert!(
+            step.p50_ms < 2.0 && (880.0..920.0).contains(&step.p99_ms),
+            "{step:?}"
+        );
         assert_eq!(step.send_lag_p99_ms > 800.0, in_flight_max == 1, "{step:?}");
         assert!(!step.failed && !step.is_within(ms(100)), "{step:?}");
     }
@@ -75,7 +97,10 @@ async fn stall_in_warm_up_is_not_counted() {
 async fn overloaded_server_fails_the_step() {
     let step = step_with_workers(1, 120).await;
     assert!(step.failed && step.errors + step.timeouts == 0, "{step:?}");
-    assert!((99.0..101.0).contains(&step.achieved_per_second), "{step:?}");
+    assert!(
+        (99.0..101.0).contains(&step.achieved_per_second),
+        "{step:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -85,7 +110,10 @@ async fn one_error_fails_the_step() {
         number += 1;
         std::future::ready(if number == 50 { Err("refused") } else { Ok(()) })
     };
-    let step = OpenLoop::new(ms(1000)).run(100, request).await.expect("valid settings");
+    let step = OpenLoop::new(ms(1000))
+        .run(100, request)
+        .await
+        .expect("valid settings");
     assert_eq!((step.succeeded, step.errors, step.failed), (99, 1, true));
     assert_eq!(step.first_error.as_deref(), Some("refused"));
 }
@@ -97,7 +125,10 @@ async fn silent_server_gets_bounded_requests_and_times_out() {
         sent += 1;
         pending::<Response>()
     };
-    let load = OpenLoop { in_flight_max: 7, ..OpenLoop::new(ms(1000)) };
+    let load = OpenLoop {
+        in_flight_max: 7,
+        ..OpenLoop::new(ms(1000))
+    };
     let step = load.run(100, request).await.expect("valid settings");
     assert_eq!((sent, step.timeouts, step.failed), (7, 100, true));
 }
@@ -105,23 +136,48 @@ async fn silent_server_gets_bounded_requests_and_times_out() {
 #[tokio::test]
 async fn zero_or_huge_setting_is_refused() {
     for (rate, duration) in [(0, ms(1)), (1, ms(0)), (1, Duration::MAX)] {
-        assert!(OpenLoop::new(duration).run(rate, pending::<Response>).await.is_err());
+        assert!(
+            OpenLoop::new(duration)
+                .run(rate, pending::<Response>)
+                .await
+                .is_err()
+        );
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn ladder_stops_at_the_knee_and_bisects() {
-    let (ladder, mut series) = (Ladder::doubling(100, 100_000, ms(20)), Series::new("5 workers"));
+    let (ladder, mut series) = (
+        Ladder::doubling(100, 100_000, ms(20)),
+        Series::new("5 workers"),
+    );
     while let Some(rate) = ladder.next_rate(&series) {
         series.steps.push(step_with_workers(5, rate).await);
     }
-    let rates: Vec<u32> = series.steps.iter().map(|step| step.offered_per_second).collect();
+    let rates: Vec<u32> = series
+        .steps
+        .iter()
+        .map(|step| step.offered_per_second)
+        .collect();
     assert_eq!(rates, [100, 200, 400, 800, 600, 500]);
-    assert_eq!(series.highest_within(ms(20)).map(|step| step.offered_per_second), Some(500));
+    assert_eq!(
+        series
+            .highest_within(ms(20))
+            .map(|step| step.offered_per_second),
+        Some(500)
+    );
 }
 
 fn step(offered_per_second: u32, p99_ms: f64, failed: bool) -> Step {
-    Step { offered_per_second, p50_ms: 1.0, p99_ms, p999_ms: p99_ms, succeeded: 1, failed, ..Step::default() }
+    Step {
+        offered_per_second,
+        p50_ms: 1.0,
+        p99_ms,
+        p999_ms: p99_ms,
+        succeeded: 1,
+        failed,
+        ..Step::default()
+    }
 }
 
 #[test]
@@ -144,30 +200,71 @@ fn ladder_ends_after_second_missed_rate() {
 
 #[test]
 fn report_marks_failed_steps_and_survives_json() {
-    let steps = vec![step(100, 2.0, false), step(400, 3.0, true), step(200, 30.0, false)];
-    let report = Report::new("title", ms(10), vec![Series { name: "a<b".to_owned(), steps }]);
+    let steps = vec![
+        step(100, 2.0, false),
+        step(400, 3.0, true),
+        step(200, 30.0, false),
+    ];
+    let report = Report::new(
+        "title",
+        ms(10),
+        vec![Series {
+            name: "a<b".to_owned(),
+            steps,
+        }],
+    );
     let text = report.to_string();
-    let results: Vec<_> =
-        text.lines().skip(2).filter_map(|row| row.rsplit('|').nth(1)).map(str::trim).collect();
-    assert_eq!(results, ["ok", "p99 above the bound", "failed: rate missed"]);
-    assert!(text.ends_with("* a<b: 100/s (p50 1.00 ms, p99 2.00 ms)"), "{text}");
+    let results: Vec<_> = text
+        .lines()
+        .skip(2)
+        .filter_map(|row| row.rsplit('|').nth(1))
+        .map(str::trim)
+        .collect();
+    assert_eq!(
+        results,
+        ["ok", "p99 above the bound", "failed: rate missed"]
+    );
+    assert!(
+        text.ends_with("* a<b: 100/s (p50 1.00 ms, p99 2.00 ms)"),
+        "{text}"
+    );
     let json = serde_json::to_string(&report).expect("a report is JSON");
-    assert_eq!(serde_json::from_str::<Report>(&json).expect("the JSON is a report"), report);
+    assert_eq!(
+        serde_json::from_str::<Report>(&json).expect("the JSON is a report"),
+        report
+    );
     assert!(plot(&[report]).expect("a plot").contains("a&lt;b"));
 }
 
 #[test]
 fn plot_without_usable_points_is_drawn() {
-    let extremes = vec![Step::default(), step(0, 0.0, false), step(u32::MAX, f64::MAX, true)];
+    let extremes = vec![
+        Step::default(),
+        step(0, 0.0, false),
+        step(u32::MAX, f64::MAX, true),
+    ];
     for steps in [Vec::new(), extremes] {
-        let report = Report::new("title", ms(0), vec![Series { name: "a".to_owned(), steps }]);
+        let report = Report::new(
+            "title",
+            ms(0),
+            vec![Series {
+                name: "a".to_owned(),
+                steps,
+            }],
+        );
         assert!(plot(&[report]).expect("a plot").contains("p99.9 latency"));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn closed_loop_rate_is_clients_over_latency() {
-    let outcome = closed_loop(4, ms(1000), 1, |_| respond_after(ms(10))).await.expect("no request fails");
-    assert!((396.0..=404.0).contains(&outcome.per_second), "{}", outcome.per_second);
+    let outcome = closed_loop(4, ms(1000), 1, |_| respond_after(ms(10)))
+        .await
+        .expect("no request fails");
+    assert!(
+        (396.0..=404.0).contains(&outcome.per_second),
+        "{}",
+        outcome.per_second
+    );
     assert!((10.0..10.1).contains(&outcome.latency.ms_at(0.99)));
 }

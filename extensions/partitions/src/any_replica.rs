@@ -24,9 +24,16 @@ impl Router {
         let context = &*self.context;
         let deadline = context.after(context.config.request_deadline);
         self.wait_for_upgrade(deadline).await?;
-        let mut retry = Retry::new(safety, deadline, Backoff::constant(context.config.probe_timeout / 8));
+        let mut retry = Retry::new(
+            safety,
+            deadline,
+            Backoff::constant(context.config.probe_timeout / 8),
+        );
         loop {
-            let map = context.known_map(deadline).await.map_err(|error| retry.failures.final_error(error))?;
+            let map = context
+                .known_map(deadline)
+                .await
+                .map_err(|error| retry.failures.final_error(error))?;
             let delay = match attempt(map).await {
                 Ok(output) => return Ok(output),
                 Err(error) => retry.record(failure_kind(&error), error, context.clock.now())?,
@@ -44,30 +51,45 @@ impl Router {
         request: P,
     ) -> Result<(NodeId, P::Output), Error> {
         let context = &*self.context;
-        let mut hosts = map.placement(group).map_or_else(Vec::new, |it| it.replicas().collect());
+        let mut hosts = map
+            .placement(group)
+            .map_or_else(Vec::new, |it| it.replicas().collect());
         hosts.sort_by_cached_key(|host| (*host != context.id, context.rpc.is_suspected(*host)));
         let mut failures = Failures::new(RetrySafety::AtMostOnce);
         for host in hosts {
-            let call = self.call(host, request.clone(), context.after(context.config.change_deadline));
+            let call = self.call(
+                host,
+                request.clone(),
+                context.after(context.config.change_deadline),
+            );
             let outcome = if host == context.id {
                 Some(call.await)
             } else {
                 unless(self.wait_until_unreachable(host, group), call).await
             };
-            match outcome.unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not respond"))))
+            match outcome
+                .unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not respond"))))
             {
                 Ok(output) => return Ok((host, output)),
                 Err(error) => failures.record(failure_kind(&error), error)?,
             }
         }
-        Err(failures.error().unwrap_or_else(|| Error::unavailable(format!("the map has no group {group}"))))
+        Err(failures
+            .error()
+            .unwrap_or_else(|| Error::unavailable(format!("the map has no group {group}"))))
     }
 
     /// Returns this host's replica of `group`, if it knows a leader.
     pub(crate) fn replica_with_leader(&self, group: GroupId) -> Result<ShardHandle, Error> {
-        let replica = self.context.replica(group).filter(|replica| replica.known_leader().is_some());
+        let replica = self
+            .context
+            .replica(group)
+            .filter(|replica| replica.known_leader().is_some());
         replica.ok_or_else(|| {
-            Error::unavailable(format!("host {} has no leader of group {group}", self.context.id))
+            Error::unavailable(format!(
+                "host {} has no leader of group {group}",
+                self.context.id
+            ))
         })
     }
 }

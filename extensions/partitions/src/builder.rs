@@ -91,8 +91,16 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
     /// Sets the zone of each initial host, so that the initial partitions and the voters of the map are spread over the zones. Use the same
     /// list on each initial host. A host that [joins](Self::join) later sets [`NodeConfig::zone`](node::NodeConfig::zone) instead.
     #[must_use]
-    pub fn zones(mut self, zones: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>) -> Self {
-        self.zones = Some(Zones(zones.into_iter().map(|(host, zone)| (host.into(), zone.into())).collect()));
+    pub fn zones(
+        mut self,
+        zones: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
+    ) -> Self {
+        self.zones = Some(Zones(
+            zones
+                .into_iter()
+                .map(|(host, zone)| (host.into(), zone.into()))
+                .collect(),
+        ));
         self
     }
 
@@ -107,7 +115,11 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
     /// Partitions keys by range, with `cuts` as the initial boundaries. `["g", "p"]` gives 3 ranges, and so does `["", "g", "p"]`.
     #[must_use]
     pub fn by_range(mut self, cuts: impl IntoIterator<Item = impl Into<Key>>) -> Self {
-        let cuts: BTreeSet<Key> = cuts.into_iter().map(Into::into).filter(|cut| !cut.0.is_empty()).collect();
+        let cuts: BTreeSet<Key> = cuts
+            .into_iter()
+            .map(Into::into)
+            .filter(|cut| !cut.0.is_empty())
+            .collect();
         self.scheme = Some(Scheme::Range(cuts.into_iter().collect()));
         self
     }
@@ -141,7 +153,8 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         E: Engine<Options: Sync>,
     {
         let map_options = options.clone();
-        self.configure_map = Box::new(move |map_replica| map_replica.engine_options(map_options.clone()));
+        self.configure_map =
+            Box::new(move |map_replica| map_replica.engine_options(map_options.clone()));
         self.configure_shard = Box::new(move |shard| shard.engine_options(options.clone()));
         self
     }
@@ -156,7 +169,15 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         self.config.check()?;
         let layout = self.layout()?;
         let statistics = self.statistics(layout.as_ref())?;
-        let Self { host, factory, zones, config, configure_map, configure_shard, .. } = self;
+        let Self {
+            host,
+            factory,
+            zones,
+            config,
+            configure_map,
+            configure_shard,
+            ..
+        } = self;
         factory.check()?;
         let launch = Launch {
             host: host.erased(),
@@ -167,7 +188,11 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             partition_type: partition_type::<S>(),
             is_on_disk: factory.is_on_disk(),
             start_map: start_map(host.clone(), configure_map),
-            shards: Box::new(TypedShards { host, factory, configure: configure_shard }),
+            shards: Box::new(TypedShards {
+                host,
+                factory,
+                configure: configure_shard,
+            }),
         };
         Ok(launch.start(&runtime)?.with_type())
     }
@@ -178,7 +203,10 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
         if let Some((layout, zones)) = layout.zip(self.zones.as_ref()) {
             zones.check(layout)?;
             let mut known = statistics.zones();
-            if let Some((_, own)) = known.iter().find(|(host, zone)| zones.0.get(host) != Some(zone)) {
+            if let Some((_, own)) = known
+                .iter()
+                .find(|(host, zone)| zones.0.get(host) != Some(zone))
+            {
                 let problem = format!("must give this host the zone {own:?} of its `group_config`");
                 return Err(OptionError::new("zones", problem));
             }
@@ -195,10 +223,16 @@ impl<S: Partition, D: 'static, E: Choice + 'static> PartitionsBuilder<S, D, E> {
             let problem = "must name the initial hosts, including this host; a host that is added later starts with `join()`";
             return Err(OptionError::new("hosts", problem));
         }
-        let scheme =
-            self.scheme.clone().ok_or_else(|| OptionError::new("by_hash", "or by_range must be given"))?;
+        let scheme = self
+            .scheme
+            .clone()
+            .ok_or_else(|| OptionError::new("by_hash", "or by_range must be given"))?;
         let copies = self.copies.unwrap_or(COPIES.min(self.hosts.len()));
-        let layout = Layout { scheme, hosts: self.hosts.clone(), copies };
+        let layout = Layout {
+            scheme,
+            hosts: self.hosts.clone(),
+            copies,
+        };
         layout.check().map(|()| Some(layout))
     }
 }
@@ -209,8 +243,14 @@ fn start_map<D: 'static, E: Choice + 'static>(
 ) -> StartMap {
     Box::new(move |voters, machine, log, lineage| {
         let builder = host.group(GroupId::ZERO, voters.iter().copied(), machine);
-        let builder = configure(builder).replacement_log(log).continue_lineage(lineage);
-        let replica = if voters.contains(&host.id()) { builder.start() } else { builder.join().start() }?;
+        let builder = configure(builder)
+            .replacement_log(log)
+            .continue_lineage(lineage);
+        let replica = if voters.contains(&host.id()) {
+            builder.start()
+        } else {
+            builder.join().start()
+        }?;
         Ok(replica.of_any_engine())
     })
 }

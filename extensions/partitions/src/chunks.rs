@@ -9,7 +9,11 @@ use consensus_api::Snapshot;
 
 /// Writes `snapshot` into chunks of `chunk_bytes` bytes. Only the last chunk may be shorter. There is at least 1 chunk.
 pub(crate) fn chunks_of(snapshot: impl Snapshot, chunk_bytes: usize) -> io::Result<Vec<Bytes>> {
-    let mut writer = ChunkWriter { chunk_bytes: chunk_bytes.max(1), full: Vec::new(), last: Vec::new() };
+    let mut writer = ChunkWriter {
+        chunk_bytes: chunk_bytes.max(1),
+        full: Vec::new(),
+        last: Vec::new(),
+    };
     snapshot.write_to(&mut writer)?;
     writer.full.push(writer.last.into());
     Ok(writer.full)
@@ -20,7 +24,10 @@ pub(crate) fn divide(bytes: &Bytes, chunk_bytes: usize) -> Vec<Bytes> {
     if bytes.is_empty() {
         return vec![Bytes::new()];
     }
-    bytes.chunks(chunk_bytes.max(1)).map(|chunk| bytes.slice_ref(chunk)).collect()
+    bytes
+        .chunks(chunk_bytes.max(1))
+        .map(|chunk| bytes.slice_ref(chunk))
+        .collect()
 }
 
 struct ChunkWriter {
@@ -32,7 +39,8 @@ struct ChunkWriter {
 impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         if self.last.len() == self.chunk_bytes && !bytes.is_empty() {
-            self.full.push(mem::replace(&mut self.last, Vec::with_capacity(self.chunk_bytes)).into());
+            self.full
+                .push(mem::replace(&mut self.last, Vec::with_capacity(self.chunk_bytes)).into());
         }
         let len = bytes.len().min(self.chunk_bytes - self.last.len());
         self.last.extend_from_slice(&bytes[..len]);
@@ -58,6 +66,8 @@ impl Read for ChunkReader {
         while self.0.front().is_some_and(Bytes::is_empty) {
             self.0.pop_front();
         }
-        self.0.front_mut().map_or(Ok(0), |chunk| chunk.reader().read(out))
+        self.0
+            .front_mut()
+            .map_or(Ok(0), |chunk| chunk.reader().read(out))
     }
 }

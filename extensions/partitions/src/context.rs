@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
-use consensus_api::internal::{ignore_poison, lock};
 use consensus_api::internal::{Backoff, Retry, RetrySafety};
+use consensus_api::internal::{ignore_poison, lock};
 use consensus_api::{Clock, ClusterId, GroupId, Index, NodeId, Time};
 use futures::future::join_all;
 use node::Node;
@@ -125,7 +125,8 @@ impl HostContext {
     /// Returns the error for a request that arrives before this host is admitted.
     pub(crate) fn not_admitted(&self) -> Error {
         let obstacle = self.signals().obstacle.clone();
-        let why = obstacle.unwrap_or_else(|| "it is asking the other hosts for their maps".to_owned());
+        let why =
+            obstacle.unwrap_or_else(|| "it is asking the other hosts for their maps".to_owned());
         Error::unavailable(format!("host {} does not serve yet: {why}", self.id))
     }
 
@@ -157,7 +158,8 @@ impl HostContext {
         let groups: Vec<GroupId> = groups.collect();
         self.signal(|signals| {
             for group in groups {
-                signals.has_new_lost_logs |= signals.lost_logs.entry(group).or_default().insert(host);
+                signals.has_new_lost_logs |=
+                    signals.lost_logs.entry(group).or_default().insert(host);
             }
         });
     }
@@ -185,7 +187,11 @@ impl HostContext {
     /// Returns the groups that failed to start, once the replica manager has applied a map with at least this epoch.
     pub(crate) fn start_failures(&self, epoch: u64) -> Option<BTreeMap<GroupId, String>> {
         let signals = self.signals();
-        signals.replicas_started.as_ref().filter(|(applied, _)| *applied >= epoch).map(|(_, it)| it.clone())
+        signals
+            .replicas_started
+            .as_ref()
+            .filter(|(applied, _)| *applied >= epoch)
+            .map(|(_, it)| it.clone())
     }
 
     /// Returns this host's replica of group 0. Do not keep it, because a recovery of the map replaces it.
@@ -238,9 +244,18 @@ impl HostContext {
         };
         let status = status.filter(|status| status.stopped.is_none());
         let mut refusals = status.iter().flat_map(|status| &status.refused_stores);
-        let lacks_log = refusals.find(|refusal| refusal.node == self.id).map(|refusal| refusal.known.0);
-        let has_begun = status.as_ref().is_some_and(|status| status.applied > Index::ZERO);
-        Presence { runs: status.is_some(), has_begun, lacks_log, applied_epoch }
+        let lacks_log = refusals
+            .find(|refusal| refusal.node == self.id)
+            .map(|refusal| refusal.known.0);
+        let has_begun = status
+            .as_ref()
+            .is_some_and(|status| status.applied > Index::ZERO);
+        Presence {
+            runs: status.is_some(),
+            has_begun,
+            lacks_log,
+            applied_epoch,
+        }
     }
 
     /// Returns the state of `group` on a local or remote host, or `None` if the host does not respond.
@@ -248,7 +263,11 @@ impl HostContext {
         if host == self.id {
             return Some(self.presence(group));
         }
-        self.rpc.probe(host, group).await.ok().map(|(_, presence)| presence)
+        self.rpc
+            .probe(host, group)
+            .await
+            .ok()
+            .map(|(_, presence)| presence)
     }
 
     /// Returns the `hosts` that respond, and whose state of `group` satisfies `holds`.
@@ -274,11 +293,14 @@ impl HostContext {
     ) -> Result<Reply<R::Output>, Error> {
         let unavailable_error =
             |what| Error::unavailable(format!("host {} has no {what} of group {group}", self.id));
-        let replica = self.replica(group).ok_or_else(|| unavailable_error("replica"))?;
+        let replica = self
+            .replica(group)
+            .ok_or_else(|| unavailable_error("replica"))?;
         if request.needs_leader() && replica.known_leader().is_none() {
             return Err(unavailable_error("leader"));
         }
-        self.statistics.count_request(group, R::IS_COMMAND, self.clock.now());
+        self.statistics
+            .count_request(group, R::IS_COMMAND, self.clock.now());
         request.execute(replica).await
     }
 
@@ -315,7 +337,9 @@ impl HostContext {
 
     /// Returns the newest map that this host has seen, and waits until this host may serve requests.
     pub(crate) async fn known_map(&self, deadline: Time) -> Result<Arc<Map>, Error> {
-        self.map_where(deadline, |_| self.is_admitted()).await?.ok_or_else(|| self.not_admitted())?;
+        self.map_where(deadline, |_| self.is_admitted())
+            .await?
+            .ok_or_else(|| self.not_admitted())?;
         // Read the map after the admission, so that it includes the maps of the other hosts.
         Ok(self.latest.get())
     }
@@ -324,7 +348,10 @@ impl HostContext {
     pub(crate) fn attempts(&self, safety: RetrySafety) -> Attempts<'_> {
         let deadline = self.after(self.config.change_deadline);
         let backoff = Backoff::constant(self.config.probe_timeout / 2);
-        Attempts { clock: &*self.clock, retry: Retry::new(safety, deadline, backoff) }
+        Attempts {
+            clock: &*self.clock,
+            retry: Retry::new(safety, deadline, backoff),
+        }
     }
 
     pub(crate) fn after(&self, time: Duration) -> Time {

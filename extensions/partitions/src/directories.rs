@@ -51,10 +51,16 @@ impl<D: DiskPartition> Partitions<OnDisk<D>> {
     ) -> io::Result<PartitionsBuilder<OnDisk<D>, H, E>> {
         let root = directory.as_ref();
         let with_path = |error: io::Error| {
-            io::Error::new(error.kind(), format!("cannot open the partitions in {}: {error}", root.display()))
+            io::Error::new(
+                error.kind(),
+                format!("cannot open the partitions in {}: {error}", root.display()),
+            )
         };
         let directories = Directories::new(root, Arc::new(open)).map_err(with_path)?;
-        Ok(Self::with_factory(host, Factory::Disk(Arc::new(directories))))
+        Ok(Self::with_factory(
+            host,
+            Factory::Disk(Arc::new(directories)),
+        ))
     }
 }
 
@@ -82,9 +88,19 @@ impl<D: DiskPartition> Directories<D> {
         let mut groups = BTreeSet::new();
         for entry in fs::read_dir(&root)? {
             let name = entry?.file_name();
-            groups.extend(name.to_str().and_then(|name| name.strip_prefix(GROUP)?.parse().ok()).map(GroupId));
+            groups.extend(
+                name.to_str()
+                    .and_then(|name| name.strip_prefix(GROUP)?.parse().ok())
+                    .map(GroupId),
+            );
         }
-        Ok(Self { root, open, groups: Mutex::new(groups), exports: AtomicU64::new(0), _lock: lock })
+        Ok(Self {
+            root,
+            open,
+            groups: Mutex::new(groups),
+            exports: AtomicU64::new(0),
+            _lock: lock,
+        })
     }
 
     fn path_of(&self, group: GroupId) -> PathBuf {
@@ -103,11 +119,17 @@ impl<D: DiskPartition> Directories<D> {
             return Ok(());
         }
         // A database is created before its log. So a start that fails or is interrupted leaves an empty database.
-        if self.open_state(group).is_ok_and(|state| database::is_unused(&state)) {
+        if self
+            .open_state(group)
+            .is_ok_and(|state| database::is_unused(&state))
+        {
             return remove_directory(&path);
         }
-        let mut names = (1..=u32::MAX).map(|number| self.root.join(format!("orphan-{}-{number}", group.0)));
-        let orphan = names.find(|name| !name.exists()).ok_or(io::ErrorKind::AlreadyExists)?;
+        let mut names =
+            (1..=u32::MAX).map(|number| self.root.join(format!("orphan-{}-{number}", group.0)));
+        let orphan = names
+            .find(|name| !name.exists())
+            .ok_or(io::ErrorKind::AlreadyExists)?;
         durable::rename(&path, &orphan)?;
         tracing::warn!(
             "group {group} has a database but no log, so the database is moved to {}; delete it once the partition is healthy",
@@ -155,11 +177,21 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         page_of(&**state, range, bytes_max)
     }
 
-    fn export_with(&self, state: &OnDisk<D>, version: u32, records: Records) -> Result<ExportFn, Failure> {
+    fn export_with(
+        &self,
+        state: &OnDisk<D>,
+        version: u32,
+        records: Records,
+    ) -> Result<ExportFn, Failure> {
         state.export_with(version, records)
     }
 
-    fn spool(&self, export: ExportFn, range: KeyRange, bytes_max: usize) -> Result<(Spool, u32), Failure> {
+    fn spool(
+        &self,
+        export: ExportFn,
+        range: KeyRange,
+        bytes_max: usize,
+    ) -> Result<(Spool, u32), Failure> {
         let number = self.exports.fetch_add(1, Ordering::Relaxed);
         let scratch = Scratch(self.root.join(SCRATCH).join(number.to_string()));
         let directory = scratch.0.join("copy");
@@ -169,9 +201,14 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         let (mut rest, mut version) = (Some(range), 0);
         let pages = iter::from_fn(|| {
             let range = rest.take()?;
-            let page = page_of(&copy, &range, bytes_max).map_err(Failure::from).transpose()?;
+            let page = page_of(&copy, &range, bytes_max)
+                .map_err(Failure::from)
+                .transpose()?;
             Some(page.map(|page| {
-                rest = page.next.map(|start| KeyRange { start, end: range.end });
+                rest = page.next.map(|start| KeyRange {
+                    start,
+                    end: range.end,
+                });
                 version = page.version.max(version);
                 page.command
             }))
@@ -188,7 +225,8 @@ fn page_of<D: DiskPartition>(
     range: &KeyRange,
     bytes_max: usize,
 ) -> Result<Option<EncodedPage>, PageError> {
-    let Some(Page { command, next }) = database.copy_range(range, bytes_max).map_err(failure)? else {
+    let Some(Page { command, next }) = database.copy_range(range, bytes_max).map_err(failure)?
+    else {
         return Ok(None);
     };
     if let Some(next) = next.as_ref().filter(|next| range.cut(next).is_none()) {
@@ -198,11 +236,18 @@ fn page_of<D: DiskPartition>(
         .into());
     }
     let unencodable = |error| {
-        let cause = format!("the page from key {} on cannot be encoded: {error}", range.start);
+        let cause = format!(
+            "the page from key {} on cannot be encoded: {error}",
+            range.start
+        );
         PageError::Unencodable(Failure(cause))
     };
     let bytes = encode_with_header(&[], &command).map_err(unencodable)?;
-    Ok(Some(EncodedPage { command: bytes, version: D::version_needed(&command), next }))
+    Ok(Some(EncodedPage {
+        command: bytes,
+        version: D::version_needed(&command),
+        next,
+    }))
 }
 
 /// A temporary directory, which is removed when this value is dropped.
@@ -211,7 +256,10 @@ struct Scratch(PathBuf);
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = remove_directory(&self.0) {
-            tracing::warn!("cannot remove {}, which the next start removes: {error}", self.0.display());
+            tracing::warn!(
+                "cannot remove {}, which the next start removes: {error}",
+                self.0.display()
+            );
         }
     }
 }

@@ -74,7 +74,9 @@ impl<D: DiskPartition> Partition for OnDisk<D> {
 
     /// Panics. A partition on disk splits through [`DiskPartition::copy_range`], and never calls this method.
     fn split_off(&mut self, _: &[u8]) -> Self {
-        unreachable!("`PartitionsBuilder::start` rejects a state on disk that is opened as a state in memory")
+        unreachable!(
+            "`PartitionsBuilder::start` rejects a state on disk that is opened as a state in memory"
+        )
     }
 
     fn size_bytes(&self) -> Option<u64> {

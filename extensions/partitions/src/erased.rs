@@ -47,7 +47,8 @@ pub(crate) trait PartitionType: Send + Sync {
     fn check_command(&self, bytes: Bytes) -> Result<(), PayloadError>;
 
     /// Routes a request, and encodes its output.
-    fn route<'a>(&self, router: &'a Router, kind: RequestKind, request: Bytes) -> EncodedResult<'a>;
+    fn route<'a>(&self, router: &'a Router, kind: RequestKind, request: Bytes)
+    -> EncodedResult<'a>;
 
     /// Executes a request on the local replica of `group`, and encodes its [`Reply`].
     fn execute<'a>(
@@ -90,7 +91,12 @@ impl<S: Partition> PartitionType for Typed<S> {
         S::Command::decode(bytes).map(drop)
     }
 
-    fn route<'a>(&self, router: &'a Router, kind: RequestKind, request: Bytes) -> EncodedResult<'a> {
+    fn route<'a>(
+        &self,
+        router: &'a Router,
+        kind: RequestKind,
+        request: Bytes,
+    ) -> EncodedResult<'a> {
         match kind {
             RequestKind::Command => route::<Command<S>>(router, request).boxed(),
             RequestKind::OnceCommand => route::<OnceCommand<S>>(router, request).boxed(),
@@ -135,7 +141,11 @@ async fn route<R: Request>(router: &Router, request: Bytes) -> Result<Bytes, Err
     encoded(&router.route::<R>(request).await?, R::IS_COMMAND)
 }
 
-async fn execute<R: Request>(context: &HostContext, group: GroupId, request: Bytes) -> Result<Bytes, Error> {
+async fn execute<R: Request>(
+    context: &HostContext,
+    group: GroupId,
+    request: Bytes,
+) -> Result<Bytes, Error> {
     let request = R::decode(request).map_err(Error::unreadable)?;
     encoded(&context.execute(group, request).await?, R::IS_COMMAND)
 }
@@ -149,7 +159,10 @@ pub(crate) struct ShardHandle {
 
 impl ShardHandle {
     pub(crate) fn new<S: Partition, D>(node: &Node<Shard<S>, D>) -> Self {
-        Self { node: node.erased(), partition_type: partition_type::<S>() }
+        Self {
+            node: node.erased(),
+            partition_type: partition_type::<S>(),
+        }
     }
 
     /// Returns the typed handle. `S` is the state machine of this host's partitions.
@@ -176,7 +189,9 @@ impl ShardHandle {
         read: impl FnOnce(&dyn AnyShard) -> A + Send + 'static,
     ) -> Result<A, consensus_api::Error> {
         let partition_type = self.partition_type;
-        self.node.read_erased(level, move |state| read(partition_type.shard(state))).await
+        self.node
+            .read_erased(level, move |state| read(partition_type.shard(state)))
+            .await
     }
 
     /// Returns the approximate size of the replica's state in bytes. Needs no leader.
@@ -185,7 +200,9 @@ impl ShardHandle {
             Size::Known(measured) => measured,
             Size::Unmeasured(measure) => self.run_blocking(|| measure.run()).await?,
         };
-        measured.map_err(|failure| Error::unavailable(format!("the size cannot be measured: {failure}")))
+        measured.map_err(|failure| {
+            Error::unavailable(format!("the size cannot be measured: {failure}"))
+        })
     }
 
     /// Returns a key near the middle at which the replica's range can split, or `None` if no such key is known. Needs no leader.

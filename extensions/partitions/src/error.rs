@@ -41,14 +41,18 @@ pub enum Error {
 impl Explain for Error {
     fn explain(&self) -> Explanation {
         match self {
-            Self::Apart => Explanation::new("the keys are no longer in the same partition, group them again")
-                .with_no_effect(),
-            Self::Unavailable { reason } => {
-                Explanation::new(reason).with_no_effect().with_remedy("try again")
+            Self::Apart => {
+                Explanation::new("the keys are no longer in the same partition, group them again")
+                    .with_no_effect()
             }
+            Self::Unavailable { reason } => Explanation::new(reason)
+                .with_no_effect()
+                .with_remedy("try again"),
             Self::Refused { reason } => Explanation::new(reason).with_no_effect(),
-            Self::OutcomeUnknown { reason } => Explanation::new(format!("the outcome is unknown: {reason}"))
-                .with_outcome("it may have happened"),
+            Self::OutcomeUnknown { reason } => {
+                Explanation::new(format!("the outcome is unknown: {reason}"))
+                    .with_outcome("it may have happened")
+            }
             Self::Unfinished { reason } => Explanation::new(reason)
                 .with_outcome("the change continues")
                 .with_remedy("check its progress in the map"),
@@ -66,28 +70,42 @@ impl Error {
     }
 
     pub(crate) fn unavailable(reason: impl Into<String>) -> Self {
-        Self::Unavailable { reason: reason.into() }
+        Self::Unavailable {
+            reason: reason.into(),
+        }
     }
 
     pub(crate) fn refused(reason: impl Into<String>) -> Self {
-        Self::Refused { reason: reason.into() }
+        Self::Refused {
+            reason: reason.into(),
+        }
     }
 
     pub(crate) fn unknown(reason: impl Into<String>) -> Self {
-        Self::OutcomeUnknown { reason: reason.into() }
+        Self::OutcomeUnknown {
+            reason: reason.into(),
+        }
     }
 
     /// Returns the error for a request that was executed, but whose response cannot be delivered.
     pub(crate) const fn undeliverable(is_command: bool, reason: String) -> Self {
-        if is_command { Self::OutcomeUnknown { reason } } else { Self::Refused { reason } }
+        if is_command {
+            Self::OutcomeUnknown { reason }
+        } else {
+            Self::Refused { reason }
+        }
     }
 
     pub(crate) fn unreadable(error: PayloadError) -> Self {
-        Self::refused(format!("the request cannot be encoded and decoded again: {error}"))
+        Self::refused(format!(
+            "the request cannot be encoded and decoded again: {error}"
+        ))
     }
 
     pub(crate) fn too_large(bytes: usize, bytes_max: usize) -> Self {
-        Self::refused(format!("the request takes {bytes} bytes, over the limit of {bytes_max}"))
+        Self::refused(format!(
+            "the request takes {bytes} bytes, over the limit of {bytes_max}"
+        ))
     }
 }
 
@@ -103,7 +121,9 @@ impl From<consensus_api::Error> for Error {
             NodeError::Lagging { .. } => Self::unavailable("the replica is behind its log"),
             NodeError::Busy { .. } => Self::unavailable("the replica is busy"),
             NodeError::StorageFull => Self::unavailable("the disk is full"),
-            NodeError::Stopped { cause } => Self::unavailable(format!("the replica has stopped: {cause}")),
+            NodeError::Stopped { cause } => {
+                Self::unavailable(format!("the replica has stopped: {cause}"))
+            }
             other if other.may_have_happened() => Self::unknown(other.to_string()),
             other => Self::refused(other.to_string()),
         }

@@ -33,10 +33,14 @@ pub(crate) struct Export {
 pub(crate) async fn begin(router: &Router, after: Option<&Span>) -> Result<Option<Export>, Error> {
     let context = &*router.context;
     let attempt = |map: Arc<Map>| async move {
-        let Some(group) = group_after(&map, after)? else { return Ok(None) };
+        let Some(group) = group_after(&map, after)? else {
+            return Ok(None);
+        };
         let incarnation = context.rpc.incarnation();
         let id = context.exports.next_id(context.id, incarnation.0);
-        let (host, image) = router.call_any_replica(&map, group, BeginExport { id, group }).await?;
+        let (host, image) = router
+            .call_any_replica(&map, group, BeginExport { id, group })
+            .await?;
         Ok(Some(Export { image, host, id }))
     };
     router.retry(RetrySafety::ReadOnly, attempt).await
@@ -44,15 +48,27 @@ pub(crate) async fn begin(router: &Router, after: Option<&Span>) -> Result<Optio
 
 /// Returns the chunk `number` of an export.
 pub(crate) async fn read(router: &Router, export: &Export, number: u64) -> Result<Bytes, Error> {
-    let request = ReadExport { id: export.id, checksum: export.image.checksum, number };
-    router.call(export.host, request, router.context.after(router.context.config.request_deadline)).await
+    let request = ReadExport {
+        id: export.id,
+        checksum: export.image.checksum,
+        number,
+    };
+    router
+        .call(
+            export.host,
+            request,
+            router.context.after(router.context.config.request_deadline),
+        )
+        .await
 }
 
 /// Frees the chunks of an export.
 pub(crate) async fn end(router: &Router, export: &Export) {
     // If the call fails, the export expires.
     let deadline = router.context.after(router.context.config.probe_timeout);
-    let _ = router.call(export.host, EndExport(export.id), deadline).await;
+    let _ = router
+        .call(export.host, EndExport(export.id), deadline)
+        .await;
 }
 
 /// Returns the group whose keys begin where `after` ends. The first key of a group never changes, so even a stale map gives the right group.
@@ -60,21 +76,28 @@ fn group_after(map: &Map, after: Option<&Span>) -> Result<Option<GroupId>, Error
     let start = match after {
         None => return Ok(map.partitions().first().map(|first| first.group)),
         Some(Span::Slot { index, .. }) => {
-            return Ok(map.partitions().get((*index as usize).saturating_add(1)).map(|next| next.group));
+            return Ok(map
+                .partitions()
+                .get((*index as usize).saturating_add(1))
+                .map(|next| next.group));
         }
         Some(Span::Range(KeyRange { end: None, .. })) => return Ok(None),
         Some(Span::Range(KeyRange { end: Some(end), .. })) => end,
     };
     if mutated("export/sealed-half-skipped") {
-        return Ok(map.group_of(start.as_ref()).filter(|_| map.is_cut_at(start)));
+        return Ok(map
+            .group_of(start.as_ref())
+            .filter(|_| map.is_cut_at(start)));
     }
-    let group = map.partition_of(start.as_ref()).and_then(|partition| match &partition.split {
-        Some(split) if split.at == *start => Some(split.group),
-        _ => map.is_cut_at(start).then_some(partition.group),
-    });
-    group
-        .map(Some)
-        .ok_or_else(|| Error::unavailable(format!("the map has no partition that begins at {start}")))
+    let group = map
+        .partition_of(start.as_ref())
+        .and_then(|partition| match &partition.split {
+            Some(split) if split.at == *start => Some(split.group),
+            _ => map.is_cut_at(start).then_some(partition.group),
+        });
+    group.map(Some).ok_or_else(|| {
+        Error::unavailable(format!("the map has no partition that begins at {start}"))
+    })
 }
 
 /// The request to write the image of the local replica of `group`.
@@ -95,14 +118,27 @@ impl Procedure for BeginExport {
             return Ok(exported(router, id)?.image.clone());
         }
         let replica = router.replica_with_leader(group)?;
-        let busy = || Error::unavailable(format!("host {} has too many exports in progress", context.id));
+        let busy = || {
+            Error::unavailable(format!(
+                "host {} has too many exports in progress",
+                context.id
+            ))
+        };
         let permit = context.exports.reserve().ok_or_else(busy)?;
         let capacity = chunk_capacity(replica.command_bytes_max());
         let chunk_bytes = context.config.piece_bytes_max.min(capacity / 2);
-        let failed = |failure| Error::unavailable(format!("group {group} cannot be exported: {failure}"));
-        let write = replica.read(move |shard| shard.image(chunk_bytes)).await?.map_err(failed)?;
-        let write = write.ok_or_else(|| Error::unavailable(format!("group {group} does not serve yet")))?;
-        let (image, spool) = replica.run_blocking(|| write.run()).await?.map_err(failed)?;
+        let failed =
+            |failure| Error::unavailable(format!("group {group} cannot be exported: {failure}"));
+        let write = replica
+            .read(move |shard| shard.image(chunk_bytes))
+            .await?
+            .map_err(failed)?;
+        let write =
+            write.ok_or_else(|| Error::unavailable(format!("group {group} does not serve yet")))?;
+        let (image, spool) = replica
+            .run_blocking(|| write.run())
+            .await?
+            .map_err(failed)?;
         if let bytes = spool.chunk_bytes_max()
             && bytes > capacity
         {
@@ -113,7 +149,11 @@ impl Procedure for BeginExport {
         }
         context.exports.insert(
             id,
-            Exported { image: image.clone(), spool, _permit: permit },
+            Exported {
+                image: image.clone(),
+                spool,
+                _permit: permit,
+            },
             context.clock.clone(),
         );
         Ok(image)
@@ -138,8 +178,11 @@ impl Procedure for ReadExport {
         if exported.image.checksum != self.checksum {
             return Err(gone(router));
         }
-        let chunk =
-            router.context.map_replica().run_blocking(move || exported.spool.chunk(self.number)).await?;
+        let chunk = router
+            .context
+            .map_replica()
+            .run_blocking(move || exported.spool.chunk(self.number))
+            .await?;
         chunk.map_err(|error| Error::unavailable(format!("the export cannot be read: {error}")))
     }
 }
@@ -160,9 +203,16 @@ impl Procedure for EndExport {
 }
 
 fn exported(router: &Router, id: ExportId) -> Result<Arc<Exported>, Error> {
-    router.context.exports.get(id, router.context.clock.now()).ok_or_else(|| gone(router))
+    router
+        .context
+        .exports
+        .get(id, router.context.clock.now())
+        .ok_or_else(|| gone(router))
 }
 
 fn gone(router: &Router) -> Error {
-    Error::unavailable(format!("host {} has restarted, or the export has expired", router.context.id))
+    Error::unavailable(format!(
+        "host {} has restarted, or the export has expired",
+        router.context.id
+    ))
 }

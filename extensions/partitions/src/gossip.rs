@@ -37,9 +37,18 @@ pub(crate) struct Gossip {
 }
 
 impl Gossip {
-    pub(crate) fn new(context: Arc<HostContext>, host: Host<(), ()>, initial_hosts: Vec<NodeId>) -> Self {
+    pub(crate) fn new(
+        context: Arc<HostContext>,
+        host: Host<(), ()>,
+        initial_hosts: Vec<NodeId>,
+    ) -> Self {
         let has_logs = context.rpc.identity.has_logs();
-        Self { context, initial_hosts, has_logs, connections: Box::new(move || host.status().connections) }
+        Self {
+            context,
+            initial_hosts,
+            has_logs,
+            connections: Box::new(move || host.status().connections),
+        }
     }
 
     /// Runs until the partitions stop.
@@ -48,12 +57,23 @@ impl Gossip {
         let context = &*self.context;
         for round in 0_usize.. {
             let next_round_at = context.after(context.config.probe_timeout * WAIT_TIMEOUTS);
-            context.map_where(next_round_at, |_| context.has_new_connections()).await?;
+            context
+                .map_where(next_round_at, |_| context.has_new_connections())
+                .await?;
             let (map, mut hosts) = (context.latest.get(), context.take_new_connections());
             let others: Vec<NodeId> = map.hosts().filter(|host| *host != context.id).collect();
-            hosts.extend(round.checked_rem(others.len()).map(|position| others[position]));
+            hosts.extend(
+                round
+                    .checked_rem(others.len())
+                    .map(|position| others[position]),
+            );
             let newer_than = Map::first_epoch_of(map.generation() + 1) - 1;
-            join_all(hosts.into_iter().map(|host| fetch_map(context, host, newer_than))).await;
+            join_all(
+                hosts
+                    .into_iter()
+                    .map(|host| fetch_map(context, host, newer_than)),
+            )
+            .await;
         }
         Ok(())
     }
@@ -66,10 +86,15 @@ impl Gossip {
         }
         loop {
             let map = context.latest.get();
-            let Some(obstacle) = self.obstacle(&map) else { break };
+            let Some(obstacle) = self.obstacle(&map) else {
+                break;
+            };
             context.set_admission(Admission::Waiting(obstacle));
             let retry_at = context.after(context.config.probe_timeout);
-            let is_unchanged = context.map_where(retry_at, |it| it.epoch() > map.epoch()).await?.is_none();
+            let is_unchanged = context
+                .map_where(retry_at, |it| it.epoch() > map.epoch())
+                .await?
+                .is_none();
             if is_unchanged || self.has_logs {
                 self.ask_all_hosts().await;
             }
@@ -81,29 +106,48 @@ impl Gossip {
     /// Asks each host for a newer map, until all have responded or the wait has ended.
     async fn ask_all_hosts(&self) {
         let (context, timeout) = (&*self.context, self.context.config.probe_timeout);
-        let deadlines = [WAIT_TIMEOUTS, CONNECTED_WAIT_TIMEOUTS].map(|count| context.after(timeout * count));
+        let deadlines =
+            [WAIT_TIMEOUTS, CONNECTED_WAIT_TIMEOUTS].map(|count| context.after(timeout * count));
         let mut responded = BTreeSet::from([context.id]);
         loop {
-            let (map, members) = (context.latest.get(), context.map_replica().status().membership);
+            let (map, members) = (
+                context.latest.get(),
+                context.map_replica().status().membership,
+            );
             let mut hosts: BTreeSet<NodeId> = map.hosts().chain(members.members()).collect();
             hosts.extend(self.initial_hosts.iter().filter(|_| map.epoch() == 0));
             let is_connected = |host: &NodeId| {
-                let is_open = |it: &PeerConnection| it.peer == *host && it.reach == ConnectionState::Open;
+                let is_open =
+                    |it: &PeerConnection| it.peer == *host && it.reach == ConnectionState::Open;
                 self.has_logs && (self.connections)().iter().any(is_open)
             };
             let now = context.clock.now();
-            let is_awaited = |host: &NodeId| now < deadlines[0] || (now < deadlines[1] && is_connected(host));
+            let is_awaited =
+                |host: &NodeId| now < deadlines[0] || (now < deadlines[1] && is_connected(host));
             hosts.retain(|host| !context.rpc.identity.is_foreign(*host));
-            let awaited: Vec<NodeId> = hosts.difference(&responded).copied().filter(is_awaited).collect();
+            let awaited: Vec<NodeId> = hosts
+                .difference(&responded)
+                .copied()
+                .filter(is_awaited)
+                .collect();
             if awaited.is_empty() {
                 return;
             }
-            let responses = join_all(awaited.iter().map(|host| fetch_map(context, *host, map.epoch()))).await;
+            let responses = join_all(
+                awaited
+                    .iter()
+                    .map(|host| fetch_map(context, *host, map.epoch())),
+            )
+            .await;
             if responses.contains(&false) && context.clock.now() < now + timeout {
                 sleep(&*context.clock, timeout / 16).await;
             }
-            responded
-                .extend(awaited.into_iter().zip(responses).filter_map(|(host, has)| has.then_some(host)));
+            responded.extend(
+                awaited
+                    .into_iter()
+                    .zip(responses)
+                    .filter_map(|(host, has)| has.then_some(host)),
+            );
         }
     }
 
@@ -127,9 +171,16 @@ impl Gossip {
         let may_be_removed = self.has_logs && (context.is_upgraded() || !context.is_synced());
         let refuses = |it: &PeerConnection| {
             map.has_host(it.peer)
-                && it.refusal.as_ref().is_some_and(|it| it.kind == PeerRefusalKind::Stranger)
+                && it
+                    .refusal
+                    .as_ref()
+                    .is_some_and(|it| it.kind == PeerRefusalKind::Stranger)
         };
-        let refusing = (self.connections)().into_iter().find(refuses).filter(|_| may_be_removed)?.peer;
+        let refusing = (self.connections)()
+            .into_iter()
+            .find(refuses)
+            .filter(|_| may_be_removed)?
+            .peer;
         Some(format!(
             "host {refusing} does not know it; if it was removed, stop it, and empty its data directory before you add it again"
         ))
@@ -138,8 +189,15 @@ impl Gossip {
 
 /// Asks `host` for a map with an epoch above `newer_than`, and publishes that map. Returns true if the host has responded.
 pub(crate) async fn fetch_map(context: &HostContext, host: NodeId, newer_than: u64) -> bool {
-    let (deadline, required) = (context.after(context.config.probe_timeout), context.rpc.identity.required());
-    let Ok(response) = context.rpc.call(host, Kind::Map { newer_than }, Bytes::new(), deadline).await else {
+    let (deadline, required) = (
+        context.after(context.config.probe_timeout),
+        context.rpc.identity.required(),
+    );
+    let Ok(response) = context
+        .rpc
+        .call(host, Kind::Map { newer_than }, Bytes::new(), deadline)
+        .await
+    else {
         return false;
     };
     match response.outcome.map(Option::<Map>::decode) {

@@ -39,7 +39,11 @@ pub struct Image {
 
 impl Image {
     pub(crate) const fn tally(&self) -> Tally {
-        Tally { chunks: self.chunks, bytes: self.bytes, checksum: self.checksum }
+        Tally {
+            chunks: self.chunks,
+            bytes: self.bytes,
+            checksum: self.checksum,
+        }
     }
 }
 
@@ -75,7 +79,10 @@ impl Spool {
     pub(crate) fn in_memory(chunks: Vec<Bytes>) -> Self {
         let mut tally = Tally::default();
         chunks.iter().for_each(|chunk| tally.add(chunk));
-        Self { tally, chunks: Chunks::Memory(chunks) }
+        Self {
+            tally,
+            chunks: Chunks::Memory(chunks),
+        }
     }
 
     /// Writes `chunks` to the empty `file`.
@@ -90,12 +97,26 @@ impl Spool {
             extents.push((tally.bytes, chunk.len()));
             tally.add(&chunk);
         }
-        Ok(Self { tally, chunks: Chunks::File(Mutex::new(file), extents) })
+        Ok(Self {
+            tally,
+            chunks: Chunks::File(Mutex::new(file), extents),
+        })
     }
 
     pub(crate) const fn image(&self, span: Span, version: u32) -> Image {
-        let Tally { chunks, bytes, checksum } = self.tally;
-        Image { span, version, is_on_disk: matches!(self.chunks, Chunks::File(..)), chunks, bytes, checksum }
+        let Tally {
+            chunks,
+            bytes,
+            checksum,
+        } = self.tally;
+        Image {
+            span,
+            version,
+            is_on_disk: matches!(self.chunks, Chunks::File(..)),
+            chunks,
+            bytes,
+            checksum,
+        }
     }
 
     /// Returns the size in bytes of the largest chunk.
@@ -151,14 +172,22 @@ pub(crate) struct Exports {
 
 impl Default for Exports {
     fn default() -> Self {
-        Self { entries: Arc::default(), permits: Arc::new(Semaphore::new(EXPORTS_MAX)), requested: 0.into() }
+        Self {
+            entries: Arc::default(),
+            permits: Arc::new(Semaphore::new(EXPORTS_MAX)),
+            requested: 0.into(),
+        }
     }
 }
 
 impl Exports {
     /// Returns a new id for an export that this host requests.
     pub(crate) fn next_id(&self, host: NodeId, incarnation: u64) -> ExportId {
-        ExportId { host, incarnation, number: self.requested.fetch_add(1, Ordering::Relaxed) }
+        ExportId {
+            host,
+            incarnation,
+            number: self.requested.fetch_add(1, Ordering::Relaxed),
+        }
     }
 
     /// Reserves the room for an image, or returns `None` if the host has too many images.
@@ -185,7 +214,9 @@ impl Exports {
 
     /// Drops the image. The entry stays, so that a late duplicate of the request does not write the image again.
     pub(crate) fn end(&self, id: ExportId) {
-        lock(&self.entries).entry(id).and_modify(|(_, exported)| *exported = None);
+        lock(&self.entries)
+            .entry(id)
+            .and_modify(|(_, exported)| *exported = None);
     }
 }
 

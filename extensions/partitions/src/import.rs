@@ -52,19 +52,34 @@ pub(crate) async fn write(
         (true, false) => return Err(unusable(&image.span, "it comes from a partition on disk")),
         (false, true) => return Err(unusable(&image.span, "it comes from a partition in memory")),
     }
-    let step = ImportStep::Chunk { number, version: image.version, bytes: chunk };
+    let step = ImportStep::Chunk {
+        number,
+        version: image.version,
+        bytes: chunk,
+    };
     match stage_of(&send(router, id, &image.span, step).await?)? {
-        ImportStage::Receiving { chunks } if chunks <= number => {
-            Err(Error::refused(format!("the partition {} needs chunk {chunks} first", image.span)))
-        }
+        ImportStage::Receiving { chunks } if chunks <= number => Err(Error::refused(format!(
+            "the partition {} needs chunk {chunks} first",
+            image.span
+        ))),
         _ => Ok(()),
     }
 }
 
 /// Checks that the partition has received `image` completely, and loads it. The partition stays fenced.
 pub(crate) async fn load(router: &Router, id: u64, image: &Image) -> Result<(), Error> {
-    inspect(router, &image.span, Check::Restores { id, image: image.clone() }).await?;
-    send(router, id, &image.span, ImportStep::Load(image.clone())).await.map(drop)
+    inspect(
+        router,
+        &image.span,
+        Check::Restores {
+            id,
+            image: image.clone(),
+        },
+    )
+    .await?;
+    send(router, id, &image.span, ImportStep::Load(image.clone()))
+        .await
+        .map(drop)
 }
 
 /// Makes the partition serve the loaded image. Returns false if the partition serves without this import: the import was aborted, or the
@@ -80,8 +95,13 @@ pub(crate) async fn abort(router: &Router, id: u64, span: &Span) -> Result<bool,
 }
 
 async fn send(router: &Router, id: u64, span: &Span, step: ImportStep) -> Result<Progress, Error> {
-    let step = &Step::Import { id, span: span.clone(), step };
-    let attempt = |map: Arc<Map>| async move { router.send_step(group_of(&map, span)?, step).await };
+    let step = &Step::Import {
+        id,
+        span: span.clone(),
+        step,
+    };
+    let attempt =
+        |map: Arc<Map>| async move { router.send_step(group_of(&map, span)?, step).await };
     router.retry(RetrySafety::Idempotent, attempt).await
 }
 
@@ -89,27 +109,44 @@ async fn inspect(router: &Router, span: &Span, check: Check) -> Result<(), Error
     let check = &check;
     let attempt = |map: Arc<Map>| async move {
         let group = group_of(&map, span)?;
-        router.call_any_replica(&map, group, Inspect { group, check: check.clone() }).await
+        router
+            .call_any_replica(
+                &map,
+                group,
+                Inspect {
+                    group,
+                    check: check.clone(),
+                },
+            )
+            .await
     };
     router.retry(RetrySafety::ReadOnly, attempt).await.map(drop)
 }
 
 /// Returns the serving group whose keys begin like `span`.
 fn group_of(map: &Map, span: &Span) -> Result<GroupId, Error> {
-    let partition = map.partition_at(span).filter(|it| it.span.bounds().start == span.bounds().start);
-    let group = partition.map(|it| it.group).filter(|group| map.stage(*group) == Some(Stage::Serving));
+    let partition = map
+        .partition_at(span)
+        .filter(|it| it.span.bounds().start == span.bounds().start);
+    let group = partition
+        .map(|it| it.group)
+        .filter(|group| map.stage(*group) == Some(Stage::Serving));
     group.ok_or_else(|| Error::unavailable(format!("the map has no serving partition {span}")))
 }
 
 fn stage_of(progress: &Progress) -> Result<ImportStage, Error> {
     match progress {
         Progress::Import(stage) => Ok(*stage),
-        other => Err(Error::refused(format!("a step of the import has the unexpected result {other:?}"))),
+        other => Err(Error::refused(format!(
+            "a step of the import has the unexpected result {other:?}"
+        ))),
     }
 }
 
 fn unusable(span: &Span, cause: impl std::fmt::Display) -> Error {
-    Error::refused(format!("this service cannot import the image of {span}: {cause}"))
+    Error::refused(format!(
+        "this service cannot import the image of {span}: {cause}"
+    ))
 }
 
 /// The request to check the local replica of `group` after a linearizable read. A failed check is [`Error::Refused`].
@@ -134,16 +171,28 @@ impl Procedure for Inspect {
         let replica = router.replica_with_leader(self.group)?;
         match self.check {
             Check::IsEmpty(span) => {
-                let not_empty = format!("the partition {span} is not empty; import into a new cluster");
+                let not_empty =
+                    format!("the partition {span} is not empty; import into a new cluster");
                 let is_empty = replica.read(move |shard| shard.is_empty(&span)).await?;
-                let is_empty =
-                    replica.run_blocking(|| is_empty.run()).await?.map_err(|it| Error::unavailable(it.0))?;
-                if is_empty { Ok(()) } else { Err(Error::refused(not_empty)) }
+                let is_empty = replica
+                    .run_blocking(|| is_empty.run())
+                    .await?
+                    .map_err(|it| Error::unavailable(it.0))?;
+                if is_empty {
+                    Ok(())
+                } else {
+                    Err(Error::refused(not_empty))
+                }
             }
             Check::Restores { id, image } => {
                 let span = image.span.clone();
-                let check = replica.read(move |shard| shard.check_import(id, &image)).await?;
-                replica.run_blocking(|| check.run()).await?.map_err(|failure| unusable(&span, failure))
+                let check = replica
+                    .read(move |shard| shard.check_import(id, &image))
+                    .await?;
+                replica
+                    .run_blocking(|| check.run())
+                    .await?
+                    .map_err(|failure| unusable(&span, failure))
             }
         }
     }

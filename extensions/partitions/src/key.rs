@@ -82,12 +82,18 @@ impl KeyRange {
 
     /// Returns the range from `start` (inclusive) to `end` (exclusive).
     pub fn new(start: impl Into<Key>, end: impl Into<Key>) -> Self {
-        Self { start: start.into(), end: Some(end.into()) }
+        Self {
+            start: start.into(),
+            end: Some(end.into()),
+        }
     }
 
     /// Returns the range of all keys at or above `start`.
     pub fn starting_at(start: impl Into<Key>) -> Self {
-        Self { start: start.into(), end: None }
+        Self {
+            start: start.into(),
+            end: None,
+        }
     }
 
     /// Returns true if `key` is in the range.
@@ -97,7 +103,10 @@ impl KeyRange {
 
     /// Returns the bounds of the range, as `BTreeMap::range` and most embedded databases take them.
     pub fn as_bounds(&self) -> (Bound<&[u8]>, Bound<&[u8]>) {
-        let end = self.end.as_ref().map_or(Bound::Unbounded, |end| Bound::Excluded(end.as_ref()));
+        let end = self
+            .end
+            .as_ref()
+            .map_or(Bound::Unbounded, |end| Bound::Excluded(end.as_ref()));
         (Bound::Included(self.start.as_ref()), end)
     }
 
@@ -109,13 +118,22 @@ impl KeyRange {
     /// Returns the range of keys that are in both ranges.
     pub(crate) fn intersection(&self, other: &Self) -> Self {
         let end = self.end.iter().chain(&other.end).min().cloned();
-        Self { start: (&self.start).max(&other.start).clone(), end }
+        Self {
+            start: (&self.start).max(&other.start).clone(),
+            end,
+        }
     }
 
     /// Splits the range into the keys below `at` and the rest. Returns `None` if either part would be empty.
     pub(crate) fn cut(&self, at: &Key) -> Option<(Self, Self)> {
         (self.start < *at && self.contains(at.as_ref())).then(|| {
-            (Self::new(self.start.clone(), at.clone()), Self { start: at.clone(), end: self.end.clone() })
+            (
+                Self::new(self.start.clone(), at.clone()),
+                Self {
+                    start: at.clone(),
+                    end: self.end.clone(),
+                },
+            )
         })
     }
 }

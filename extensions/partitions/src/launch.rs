@@ -52,8 +52,17 @@ pub(crate) struct Launch {
 impl Launch {
     /// Starts this host's replica of the map, and spawns the tasks.
     pub(crate) fn start(self, runtime: &Handle) -> Result<AnyPartitions, StartError> {
-        let Self { host, config, layout, zones, statistics, partition_type, is_on_disk, start_map, shards } =
-            self;
+        let Self {
+            host,
+            config,
+            layout,
+            zones,
+            statistics,
+            partition_type,
+            is_on_disk,
+            start_map,
+            shards,
+        } = self;
         let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
         let has_logs = host.groups().into_iter().any(Map::is_partition_id);
         let identity = Arc::new(IdentityCheck::new(latest.clone(), has_logs));
@@ -64,7 +73,10 @@ impl Launch {
             config.probe_timeout,
             host.random()?,
         );
-        let initial_hosts = layout.as_ref().map(|layout| layout.hosts.clone()).unwrap_or_default();
+        let initial_hosts = layout
+            .as_ref()
+            .map(|layout| layout.hosts.clone())
+            .unwrap_or_default();
         let mut map_manager = MapManager {
             host: host.clone(),
             start_map,

@@ -97,8 +97,8 @@ pub use remote::config::RemoteConfig;
 pub use remote::host_channel::HostChannel;
 pub use remote::policy::ClientPolicy;
 pub use report::{
-    GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole, Report,
-    SplitReport,
+    GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole,
+    Report, SplitReport,
 };
 pub use span::{Span, stable_hash};
 pub use statistics::PlannerReport;

@@ -69,18 +69,29 @@ impl MapManager {
         let replica = self.start(newest, None)?;
         // A log without a map has no lineage: voters that have all lost their disks bootstrap such a log.
         let has_data = self.latest.own().is_some() || self.identity.has_logs();
-        replica.cluster_id().filter(|_| has_data).inspect(|id| self.identity.set_lineage(id.lineage()));
+        replica
+            .cluster_id()
+            .filter(|_| has_data)
+            .inspect(|id| self.identity.set_lineage(id.lineage()));
         Ok(replica)
     }
 
     /// Returns the generations above 0 that have a log on this host, in ascending order.
     fn later_generations(&self) -> Vec<u32> {
-        let logs = self.host.groups().into_iter().filter(|group| is_log_of_recovered_map(*group));
+        let logs = self
+            .host
+            .groups()
+            .into_iter()
+            .filter(|group| is_log_of_recovered_map(*group));
         logs.map(|group| group.0 - LOG_BASE).collect()
     }
 
     /// Starts the replica of `generation`. With `first_map`, this host bootstraps that generation alone.
-    fn start(&mut self, generation: u32, first_map: Option<Map>) -> Result<Node<MapMachine>, StartError> {
+    fn start(
+        &mut self,
+        generation: u32,
+        first_map: Option<Map>,
+    ) -> Result<Node<MapMachine>, StartError> {
         let (me, first_map) = (self.host.id(), first_map.map(Arc::new));
         let voters = match (&first_map, &self.layout) {
             (Some(_), _) => vec![me],
@@ -89,9 +100,17 @@ impl MapManager {
         };
         // The only voter agrees on its version at once, which would exclude the hosts that still run release 0.1.2.
         let is_amid_upgrade = first_map.is_some() && self.identity.required().is_none();
-        let version = if is_amid_upgrade { UPGRADED_VERSION } else { VERSION };
+        let version = if is_amid_upgrade {
+            UPGRADED_VERSION
+        } else {
+            VERSION
+        };
         let lineage = self.identity.lineage().filter(|_| first_map.is_some());
-        let machine = MapMachine::new(first_map.clone().unwrap_or_default(), self.latest.clone(), version);
+        let machine = MapMachine::new(
+            first_map.clone().unwrap_or_default(),
+            self.latest.clone(),
+            version,
+        );
         let replica = (self.start_map)(&voters, machine, log_of(generation), lineage)?;
         self.generation = generation;
         first_map.into_iter().for_each(|map| self.latest.offer(map));
@@ -102,22 +121,37 @@ impl MapManager {
     pub(crate) async fn run(mut self, context: &HostContext) -> Result<(), Error> {
         loop {
             let replica = context.map_replica();
-            let is_outdated = |map: &Map| map.generation() > self.generation || context.has_first_map();
+            let is_outdated =
+                |map: &Map| map.generation() > self.generation || context.has_first_map();
             let upkeep = try_join3(
                 self.sync(context, &replica),
                 self.follow_lineage(context, &replica),
                 take_snapshots(context, &replica),
             );
-            let outdated =
-                async { context.map_where(Time::MAX, is_outdated).await.map(|_| Replacement::Later) };
+            let outdated = async {
+                context
+                    .map_where(Time::MAX, is_outdated)
+                    .await
+                    .map(|_| Replacement::Later)
+            };
             let misjoined = async {
                 self.wait_until_misjoined(context, &replica).await;
                 Ok(Replacement::Empty)
             };
-            let needed = async { select(pin!(outdated), pin!(misjoined)).await.factor_first().0 };
+            let needed = async {
+                select(pin!(outdated), pin!(misjoined))
+                    .await
+                    .factor_first()
+                    .0
+            };
             let needed = unless(replica.run_until(pending::<()>()), unless(upkeep, needed)).await;
-            if let Err(error) = self.replace(context, needed.flatten().ok_or(Error::Stopped)??).await {
-                tracing::error!("the replica of the recovered map cannot start; restart this host: {error}");
+            if let Err(error) = self
+                .replace(context, needed.flatten().ok_or(Error::Stopped)??)
+                .await
+            {
+                tracing::error!(
+                    "the replica of the recovered map cannot start; restart this host: {error}"
+                );
                 return Err(Error::Stopped);
             }
         }
@@ -133,9 +167,16 @@ impl MapManager {
             let has_joined = replica.cluster_id().is_some();
             sleep(&*context.clock, context.config.request_deadline).await;
             // The first snapshot of a generation has a map of that generation.
-            match replica.read_at(ReadLevel::AtLeast(Index::ZERO), MapMachine::epoch).await {
-                Ok(epoch) if epoch >= Map::first_epoch_of(self.generation) => return pending().await,
-                Ok(epoch) if epoch > 0 || has_joined && replica.status().last == Index::ZERO => return,
+            match replica
+                .read_at(ReadLevel::AtLeast(Index::ZERO), MapMachine::epoch)
+                .await
+            {
+                Ok(epoch) if epoch >= Map::first_epoch_of(self.generation) => {
+                    return pending().await;
+                }
+                Ok(epoch) if epoch > 0 || has_joined && replica.status().last == Index::ZERO => {
+                    return;
+                }
                 _ => {}
             }
         }
@@ -144,38 +185,57 @@ impl MapManager {
     /// Replaces the replica by a replica of the newest generation. The old log stays until the next recovery is complete.
     async fn replace(&mut self, context: &HostContext, needed: Replacement) -> Result<(), String> {
         let known = self.latest.get().generation().max(self.generation);
-        let first_map = context.take_first_map().filter(|map| map.generation() > known);
+        let first_map = context
+            .take_first_map()
+            .filter(|map| map.generation() > known);
         let generation = first_map.as_ref().map_or(known, Map::generation);
         if generation == self.generation && needed == Replacement::Later {
             return Ok(());
         }
         let old = context.map_replica();
         // The first log of a new host may get the map just before its replacement. Without a lineage, that host could not be readmitted.
-        self.own_lineage(&old).inspect(|own| self.identity.set_lineage(*own));
+        self.own_lineage(&old)
+            .inspect(|own| self.identity.set_lineage(*own));
         // A graceful shutdown would wait for proposals that can no longer commit.
-        old.fail(format!("the map was recovered, and continues in generation {generation}"));
+        old.fail(format!(
+            "the map was recovered, and continues in generation {generation}"
+        ));
         old.shutdown().await;
         if first_map.is_some() || generation == self.generation {
             // An interrupted recovery, or a replica that has joined an earlier generation, may have left a log.
-            self.host.remove(log_of(generation)).await.map_err(|error| error.to_string())?;
+            self.host
+                .remove(log_of(generation))
+                .await
+                .map_err(|error| error.to_string())?;
         }
-        let new = self.start(generation, first_map).map_err(|error| error.to_string())?;
+        let new = self
+            .start(generation, first_map)
+            .map_err(|error| error.to_string())?;
         context.map_replica_mut().replace(new);
         Ok(())
     }
 
     /// Returns the lineage of `replica`, if the newest map is from that replica.
     fn own_lineage(&self, replica: &Node<MapMachine>) -> Option<Lineage> {
-        self.latest.own().and(replica.cluster_id()).map(ClusterId::lineage)
+        self.latest
+            .own()
+            .and(replica.cluster_id())
+            .map(ClusterId::lineage)
     }
 
     /// Gives this host the lineage of `replica` whenever the newest map is from that replica. So the host never passes on a map of one
     /// cluster with the lineage of another cluster.
-    async fn follow_lineage(&self, context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
+    async fn follow_lineage(
+        &self,
+        context: &HostContext,
+        replica: &Node<MapMachine>,
+    ) -> Result<(), Error> {
         let own = || self.own_lineage(replica);
         loop {
             context
-                .map_where(Time::MAX, |_| own().is_some_and(|own| Some(own) != self.identity.lineage()))
+                .map_where(Time::MAX, |_| {
+                    own().is_some_and(|own| Some(own) != self.identity.lineage())
+                })
                 .await?;
             own().inspect(|own| self.identity.set_lineage(*own));
         }
@@ -184,9 +244,16 @@ impl MapManager {
     /// Records this start in the map's log. Once the entry is applied, the local map is at least as new as any map that this host has acted on.
     async fn sync(&self, context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
         // If the voters have lost their disks and another host has the map, a layout would begin a second, empty cluster.
-        context.map_where(Time::MAX, |map| map.epoch() > 0 || context.has_asked_hosts()).await?;
+        context
+            .map_where(Time::MAX, |map| {
+                map.epoch() > 0 || context.has_asked_hosts()
+            })
+            .await?;
         let entry = loop {
-            let layout = self.layout.clone().filter(|_| self.latest.get().epoch() == 0);
+            let layout = self
+                .layout
+                .clone()
+                .filter(|_| self.latest.get().epoch() == 0);
             let change = match (layout, self.zones.clone()) {
                 (Some(layout), Some(zones)) => Change::StartedInZones { layout, zones },
                 (layout, _) => Change::Started(layout),
@@ -197,13 +264,23 @@ impl MapManager {
                 Err(_) => sleep(&*context.clock, context.config.probe_timeout / 4).await,
             }
         };
-        if replica.read_at(ReadLevel::AtLeast(entry), MapMachine::epoch).await == Ok(0) {
+        if replica
+            .read_at(ReadLevel::AtLeast(entry), MapMachine::epoch)
+            .await
+            == Ok(0)
+        {
             tracing::error!("all voters of the map have lost their disks; recover the map");
             return Ok(());
         }
         // The log never reaches a map that an empty host has fetched from another cluster.
-        context.map_where(Time::MAX, |_| self.latest.own().is_some()).await?;
-        if self.layout.as_ref().is_some_and(|layout| !layout.fits(&self.latest.get())) {
+        context
+            .map_where(Time::MAX, |_| self.latest.own().is_some())
+            .await?;
+        if self
+            .layout
+            .as_ref()
+            .is_some_and(|layout| !layout.fits(&self.latest.get()))
+        {
             tracing::warn!(
                 "the partitioning scheme of this host differs from the map's; the map's scheme is used"
             );
@@ -211,7 +288,13 @@ impl MapManager {
         context.rpc.set_recorded_incarnation(Incarnation(entry.0));
         context.set_synced(self.generation);
         // The log that was replaced last stays, so that an operator can examine a recovery that was a mistake.
-        for old in self.later_generations().into_iter().filter(|old| *old < self.generation).rev().skip(1) {
+        for old in self
+            .later_generations()
+            .into_iter()
+            .filter(|old| *old < self.generation)
+            .rev()
+            .skip(1)
+        {
             // The next start repeats a removal that fails.
             let _ = self.host.remove(log_of(old)).await;
         }
@@ -224,7 +307,11 @@ impl MapManager {
 async fn take_snapshots(context: &HostContext, replica: &Node<MapMachine>) -> Result<(), Error> {
     let mut saved = (0, 0);
     loop {
-        context.map_where(Time::MAX, |map| (map.epoch(), context.latest.version()) != saved).await?;
+        context
+            .map_where(Time::MAX, |map| {
+                (map.epoch(), context.latest.version()) != saved
+            })
+            .await?;
         saved = (context.latest.get().epoch(), context.latest.version());
         // The replica's status reports a failed snapshot, and the next change repeats the attempt.
         let _ = replica.take_snapshot().await;
@@ -239,5 +326,9 @@ pub const fn is_log_of_recovered_map(group: GroupId) -> bool {
 }
 
 const fn log_of(generation: u32) -> GroupId {
-    if generation == 0 { GroupId::ZERO } else { GroupId(LOG_BASE + generation) }
+    if generation == 0 {
+        GroupId::ZERO
+    } else {
+        GroupId(LOG_BASE + generation)
+    }
 }

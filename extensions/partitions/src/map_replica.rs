@@ -22,7 +22,11 @@ pub(crate) struct MapReplica {
 
 impl MapReplica {
     pub(crate) const fn new(node: Node<MapMachine>) -> Self {
-        Self { node, health_checks: Vec::new(), former_cluster_ids: Vec::new() }
+        Self {
+            node,
+            health_checks: Vec::new(),
+            former_cluster_ids: Vec::new(),
+        }
     }
 
     pub(crate) const fn node(&self) -> &Node<MapMachine> {
@@ -40,8 +44,12 @@ impl MapReplica {
 
     /// Adds `check` to the health checks of this replica and of all later replicas, until the last clone of `check` is dropped.
     pub(crate) fn add_health_check(&mut self, check: &Arc<HealthCheck>) {
-        self.health_checks.retain(|(check, _)| check.strong_count() > 0);
-        self.health_checks.push((Arc::downgrade(check), register(&self.node, Arc::downgrade(check))));
+        self.health_checks
+            .retain(|(check, _)| check.strong_count() > 0);
+        self.health_checks.push((
+            Arc::downgrade(check),
+            register(&self.node, Arc::downgrade(check)),
+        ));
     }
 
     /// Returns true if the cluster had the ID `id` before a recovery of the map, as far as this process has seen.
@@ -51,5 +59,10 @@ impl MapReplica {
 }
 
 fn register(node: &Node<MapMachine>, check: Weak<HealthCheck>) -> HealthCheckGuard {
-    node.add_health_check(move |findings| check.upgrade().into_iter().for_each(|check| check(findings)))
+    node.add_health_check(move |findings| {
+        check
+            .upgrade()
+            .into_iter()
+            .for_each(|check| check(findings))
+    })
 }

@@ -78,15 +78,29 @@ impl<S: Partition, D: 'static, E: Choice + 'static> Shards for TypedShards<S, D,
         has_log: bool,
     ) -> BoxFuture<'a, Result<ShardHandle, String>> {
         Box::pin(async move {
-            let shard = self.factory.open(&node, group, has_log).await.map_err(|failure| failure.0)?;
-            let initial_members = if let Start::Bootstrap(members) = start { &members[..] } else { &[] };
-            let builder = (self.configure)(self.host.group(group, initial_members.iter().copied(), shard));
+            let shard = self
+                .factory
+                .open(&node, group, has_log)
+                .await
+                .map_err(|failure| failure.0)?;
+            let initial_members = if let Start::Bootstrap(members) = start {
+                &members[..]
+            } else {
+                &[]
+            };
+            let builder = (self.configure)(self.host.group(
+                group,
+                initial_members.iter().copied(),
+                shard,
+            ));
             let replica = match start {
                 Start::Bootstrap(_) => builder.start(),
                 Start::Join => builder.join().start(),
                 Start::Detached => builder.unsafe_detach().start(),
             };
-            Ok(ShardHandle::new(&replica.map_err(|error| error.to_string())?))
+            Ok(ShardHandle::new(
+                &replica.map_err(|error| error.to_string())?,
+            ))
         })
     }
 
@@ -107,8 +121,18 @@ pub(crate) struct ReplicaManager {
 }
 
 impl ReplicaManager {
-    pub(crate) const fn new(context: Arc<HostContext>, host: Host<(), ()>, shards: Box<dyn Shards>) -> Self {
-        Self { context, host, shards, detached: BTreeSet::new(), failing: BTreeMap::new() }
+    pub(crate) const fn new(
+        context: Arc<HostContext>,
+        host: Host<(), ()>,
+        shards: Box<dyn Shards>,
+    ) -> Self {
+        Self {
+            context,
+            host,
+            shards,
+            detached: BTreeSet::new(),
+            failing: BTreeMap::new(),
+        }
     }
 
     /// Applies each new map until the partitions stop.
@@ -118,14 +142,20 @@ impl ReplicaManager {
             let synced = context.synced_map();
             let is_synced = synced.is_some();
             let map = synced.unwrap_or_else(|| context.latest.get());
-            let is_own = context.latest.own().is_some_and(|own| Arc::ptr_eq(&own, &map));
+            let is_own = context
+                .latest
+                .own()
+                .is_some_and(|own| Arc::ptr_eq(&own, &map));
             self.apply_map(&map, is_synced, is_own).await;
             if is_synced {
                 context.applied_epoch.store(map.epoch(), Ordering::Release);
             }
             context.set_replicas_started(map.epoch(), self.failing.clone());
-            let retry_at =
-                if self.failing.is_empty() { Time::MAX } else { context.after(context.config.probe_timeout) };
+            let retry_at = if self.failing.is_empty() {
+                Time::MAX
+            } else {
+                context.after(context.config.probe_timeout)
+            };
             let has_changed = |it: &Map| {
                 it.epoch() > map.epoch()
                     || context.is_synced() != is_synced
@@ -139,16 +169,26 @@ impl ReplicaManager {
         is_synced |= mutated("replica-manager/stale-map-removes-logs");
         let (me, mut failures) = (self.context.id, BTreeMap::new());
         let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
-        let mut groups: BTreeSet<GroupId> = logs.iter().copied().chain(self.shards.groups()).collect();
-        groups.extend(map.groups().filter(|(_, it)| it.has_replica_on(me)).map(|(group, _)| group));
+        let mut groups: BTreeSet<GroupId> =
+            logs.iter().copied().chain(self.shards.groups()).collect();
+        groups.extend(
+            map.groups()
+                .filter(|(_, it)| it.has_replica_on(me))
+                .map(|(group, _)| group),
+        );
         // A recovery may still need any log.
         let may_remove = is_synced && is_own && !map.is_recovering();
         let mut unassigned = Vec::new();
-        for group in groups.into_iter().filter(|group| Map::is_partition_id(*group)) {
+        for group in groups
+            .into_iter()
+            .filter(|group| Map::is_partition_id(*group))
+        {
             let (start, has_log) = (self.start_of(map, group, is_synced), logs.contains(&group));
             match start {
                 Some(start) if has_log || is_synced => {
-                    let outcome = self.run_replica(map, group, start, (has_log, is_synced)).await;
+                    let outcome = self
+                        .run_replica(map, group, start, (has_log, is_synced))
+                        .await;
                     failures.extend(outcome.err().map(|cause| (group, cause)));
                 }
                 None if may_remove && map.has_allocated(group) => unassigned.push(group),
@@ -158,7 +198,10 @@ impl ReplicaManager {
         for group in unassigned {
             failures.extend(self.remove(group).await.err().map(|cause| (group, cause)));
         }
-        for (group, cause) in failures.iter().filter(|(group, _)| !self.failing.contains_key(group)) {
+        for (group, cause) in failures
+            .iter()
+            .filter(|(group, _)| !self.failing.contains_key(group))
+        {
             tracing::error!(
                 "the replica of group {group} cannot be started or removed, which is retried: {cause}"
             );
@@ -212,12 +255,19 @@ impl ReplicaManager {
             OptionFuture::from(is_new.then(|| self.host.remove(group))).await;
         }
         // A replica that joins with an empty log could not bootstrap its group afterwards.
-        if !is_synced && start == Start::Join && !self.host.has_entries(group).map_err(|it| it.to_string())? {
+        if !is_synced
+            && start == Start::Join
+            && !self.host.has_entries(group).map_err(|it| it.to_string())?
+        {
             return Ok(());
         }
-        let replica = self.shards.start(self.context.map_replica().erased(), group, &start, has_log).await?;
+        let replica = self
+            .shards
+            .start(self.context.map_replica().erased(), group, &start, has_log)
+            .await?;
         self.context.replicas_mut().insert(group, replica);
-        self.detached.extend((start == Start::Detached).then_some(group));
+        self.detached
+            .extend((start == Start::Detached).then_some(group));
         // Thousands of starts must not starve the groups that already run.
         tokio::task::yield_now().await;
         Ok(())
@@ -226,7 +276,9 @@ impl ReplicaManager {
     /// Stops the replica of `group` if it runs, and keeps its log.
     async fn stop(&mut self, group: GroupId) {
         self.detached.remove(&group);
-        let Some(replica) = self.context.replicas_mut().remove(&group) else { return };
+        let Some(replica) = self.context.replicas_mut().remove(&group) else {
+            return;
+        };
         // A graceful shutdown would wait for proposals that can no longer commit.
         replica.fail("the map has frozen or replaced its group".to_owned());
         replica.shutdown().await;
@@ -236,8 +288,14 @@ impl ReplicaManager {
     async fn remove(&mut self, group: GroupId) -> Result<(), String> {
         self.detached.remove(&group);
         let replica = self.context.replicas_mut().remove(&group);
-        self.host.remove(group).await.map_err(|error| error.to_string())?;
+        self.host
+            .remove(group)
+            .await
+            .map_err(|error| error.to_string())?;
         drop(replica);
-        self.shards.remove(self.context.map_replica().erased(), group).await.map_err(|failure| failure.0)
+        self.shards
+            .remove(self.context.map_replica().erased(), group)
+            .await
+            .map_err(|failure| failure.0)
     }
 }

@@ -38,9 +38,9 @@ pub(crate) const fn remote_failure_kind(error: &Error) -> FailureKind {
 /// Returns the cause of an error, without the statement about its effect.
 pub(crate) fn reason_of(error: Error) -> String {
     match error {
-        Error::Unavailable { reason } | Error::Refused { reason } | Error::OutcomeUnknown { reason } => {
-            reason
-        }
+        Error::Unavailable { reason }
+        | Error::Refused { reason }
+        | Error::OutcomeUnknown { reason } => reason,
         Error::Stopped => "the partitions of the host have stopped".to_owned(),
         other => other.to_string(),
     }
@@ -65,7 +65,9 @@ impl Attempts<'_> {
             }
             Err(permanent) if kind == FailureKind::Permanent => Err(permanent),
             // Earlier errors may describe steps that have succeeded since.
-            Err(_) => Err(Error::Unfinished { reason: reason_of(error) }),
+            Err(_) => Err(Error::Unfinished {
+                reason: reason_of(error),
+            }),
         }
     }
 }

@@ -28,8 +28,10 @@ pub(crate) trait Request: Sized + Send {
 
     fn needs_leader(&self) -> bool;
 
-    fn execute(self, replica: ShardHandle)
-    -> impl Future<Output = Result<Reply<Self::Output>, Error>> + Send;
+    fn execute(
+        self,
+        replica: ShardHandle,
+    ) -> impl Future<Output = Result<Reply<Self::Output>, Error>> + Send;
 }
 
 /// A command that is executed at most once.
@@ -49,7 +51,9 @@ impl<S: Partition> Request for Command<S> {
     }
 
     fn is_within(&self, span: &Span) -> bool {
-        self.0.plain_command().is_some_and(|command| span.contains_all(S::keys(command)))
+        self.0
+            .plain_command()
+            .is_some_and(|command| span.contains_all(S::keys(command)))
     }
 
     fn needs_leader(&self) -> bool {
@@ -71,7 +75,11 @@ impl<S: Partition> Request for OnceCommand<S> {
     const IS_COMMAND: bool = true;
 
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
-        if is_once(&bytes) { Command::decode(bytes).map(Self) } else { Err(unknown_kind()) }
+        if is_once(&bytes) {
+            Command::decode(bytes).map(Self)
+        } else {
+            Err(unknown_kind())
+        }
     }
 
     fn partition<'a>(&self, map: &'a Map) -> Option<&'a MapEntry> {
@@ -80,7 +88,9 @@ impl<S: Partition> Request for OnceCommand<S> {
 
     fn is_within(&self, span: &Span) -> bool {
         let Self(Command(command)) = self;
-        command.user_command().is_some_and(|command| span.contains_all(S::keys(command).into_iter().take(1)))
+        command
+            .user_command()
+            .is_some_and(|command| span.contains_all(S::keys(command).into_iter().take(1)))
     }
 
     fn needs_leader(&self) -> bool {
@@ -125,8 +135,15 @@ impl<S: Partition> Request for Query<S> {
 
     async fn execute(self, replica: ShardHandle) -> Result<Reply<S::Answer>, Error> {
         let Self(query) = self;
-        let level = if query.is_stale { ReadLevel::AtLeast(Index::ZERO) } else { ReadLevel::Linearizable };
-        Ok(replica.typed::<S>().read_at(level, move |shard| shard.query(query)).await?)
+        let level = if query.is_stale {
+            ReadLevel::AtLeast(Index::ZERO)
+        } else {
+            ReadLevel::Linearizable
+        };
+        Ok(replica
+            .typed::<S>()
+            .read_at(level, move |shard| shard.query(query))
+            .await?)
     }
 }
 

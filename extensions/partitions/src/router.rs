@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::internal::{lock};
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::internal::{Backoff, Retry, RetrySafety};
 use consensus_api::{GroupId, NodeId, Payload, Time};
 use futures::future::{BoxFuture, join};
@@ -44,7 +44,11 @@ pub(crate) struct Router {
 
 impl Router {
     pub(crate) fn new(context: Arc<HostContext>) -> Self {
-        Self { context, leaders: Mutex::default(), fetching: tokio::sync::Mutex::default() }
+        Self {
+            context,
+            leaders: Mutex::default(),
+            fetching: tokio::sync::Mutex::default(),
+        }
     }
 
     /// Executes the encoded request in the partition of its keys, with retries.
@@ -71,38 +75,66 @@ impl Router {
     /// [`Error::Apart`] is final: no attempt was or will be applied. Any other error describes only this attempt.
     /// Returns the encoded [`Once`](crate::shard::once::Once).
     pub(crate) async fn propose_once(&self, id: RequestId, command: &[u8]) -> Result<Bytes, Error> {
-        self.wait_for_upgrade(self.context.after(self.context.config.request_deadline)).await?;
-        self.route_encoded(RequestKind::OnceCommand, once_bytes(id, command).map_err(Error::unreadable)?)
-            .await
+        self.wait_for_upgrade(self.context.after(self.context.config.request_deadline))
+            .await?;
+        self.route_encoded(
+            RequestKind::OnceCommand,
+            once_bytes(id, command).map_err(Error::unreadable)?,
+        )
+        .await
     }
 
     /// Routes a request like [`route`](Self::route), and encodes its output.
-    pub(crate) async fn route_encoded(&self, kind: RequestKind, request: Bytes) -> Result<Bytes, Error> {
+    pub(crate) async fn route_encoded(
+        &self,
+        kind: RequestKind,
+        request: Bytes,
+    ) -> Result<Bytes, Error> {
         self.context.partition_type.route(self, kind, request).await
     }
 
     /// Proposes a step to `group` through a local or remote replica.
     pub(crate) async fn send_step(&self, group: GroupId, step: &Step) -> Result<Progress, Error> {
         let (context, bytes) = (&*self.context, step_bytes(step).map_err(Error::unreadable)?);
-        let (map, deadline) = (context.latest.get(), context.after(context.config.request_deadline));
-        self.send_to_group(&map, group, EncodedStep(bytes.clone()), &bytes, deadline).await?.into_progress()
+        let (map, deadline) = (
+            context.latest.get(),
+            context.after(context.config.request_deadline),
+        );
+        self.send_to_group(&map, group, EncodedStep(bytes.clone()), &bytes, deadline)
+            .await?
+            .into_progress()
     }
 
     /// Waits until all hosts can apply the commands that release 0.1.1 lacks.
     pub(crate) async fn wait_for_upgrade(&self, deadline: Time) -> Result<(), Error> {
-        let upgraded = self.context.map_where(deadline, |_| self.context.is_upgraded()).await?;
+        let upgraded = self
+            .context
+            .map_where(deadline, |_| self.context.is_upgraded())
+            .await?;
         let reason = "the request needs a newer program on all hosts; upgrade every host, or start the hosts that are down";
         upgraded.map(drop).ok_or_else(|| Error::unavailable(reason))
     }
 
-    async fn attempt<R: Request>(&self, map: &Map, bytes: &Bytes, deadline: Time) -> Attempt<R::Output> {
+    async fn attempt<R: Request>(
+        &self,
+        map: &Map,
+        bytes: &Bytes,
+        deadline: Time,
+    ) -> Attempt<R::Output> {
         let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
-        let partition = request.partition(map).ok_or_else(|| Error::refused("the request names no key"))?;
+        let partition = request
+            .partition(map)
+            .ok_or_else(|| Error::refused("the request names no key"))?;
         if !request.is_within(&partition.span) {
             return Err(Error::Apart);
         }
-        let reply = self.send_to_group(map, partition.group, request, bytes, deadline).await?;
-        let split = partition.split.as_ref().filter(|_| matches!(reply, Reply::Elsewhere));
+        let reply = self
+            .send_to_group(map, partition.group, request, bytes, deadline)
+            .await?;
+        let split = partition
+            .split
+            .as_ref()
+            .filter(|_| matches!(reply, Reply::Elsewhere));
         let Some((new_group, (lower, upper))) =
             split.and_then(|it| Some((it.group, partition.span.cut(&it.at)?)))
         else {
@@ -114,7 +146,11 @@ impl Router {
             return Box::pin(self.send_to_group(map, new_group, request, bytes, deadline)).await;
         }
         // The old group has stopped serving the upper half, so no group accepts a command for both halves any more.
-        if R::IS_COMMAND && !request.is_within(&lower) { Err(Error::Apart) } else { Ok(reply) }
+        if R::IS_COMMAND && !request.is_within(&lower) {
+            Err(Error::Apart)
+        } else {
+            Ok(reply)
+        }
     }
 
     /// Tries the replicas of `group` in order, until a replica serves the request. `bytes` is the encoding of `request`.
@@ -127,8 +163,12 @@ impl Router {
         deadline: Time,
     ) -> Attempt<R::Output> {
         let context = &*self.context;
-        let placement = map.placement(group).filter(|placement| placement.stage != Stage::Bootstrapping);
-        let Some(placement) = placement else { return Ok(Reply::Elsewhere) };
+        let placement = map
+            .placement(group)
+            .filter(|placement| placement.stage != Stage::Bootstrapping);
+        let Some(placement) = placement else {
+            return Ok(Reply::Elsewhere);
+        };
         // A replica that serves a stale read may lag too far to know that its group has opened.
         let is_stale = !request.needs_leader();
         let should_try_next = move |outcome: &Attempt<R::Output>| match outcome {
@@ -157,9 +197,12 @@ impl Router {
     /// Returns the hosts to try, best first. Includes this host only while its replica is joining or leaving.
     fn candidate_hosts(&self, group: GroupId, placement: &Placement) -> Vec<NodeId> {
         let context = &*self.context;
-        let leader = context.leader_of(group).or_else(|| self.leaders().get(&group).copied());
-        let others =
-            placement.replicas().filter(|host| *host != context.id || !placement.is_settled_on(*host));
+        let leader = context
+            .leader_of(group)
+            .or_else(|| self.leaders().get(&group).copied());
+        let others = placement
+            .replicas()
+            .filter(|host| *host != context.id || !placement.is_settled_on(*host));
         let mut others: Vec<NodeId> = others.collect();
         others.sort_by_cached_key(|host| {
             let is_joining = placement.joining().contains(host);
@@ -185,7 +228,9 @@ impl Router {
             let request = R::decode(bytes.clone()).map_err(Error::unreadable)?;
             return context.execute(group, request).await;
         }
-        let reply = self.call_host(host, group, R::IS_COMMAND, bytes, deadline).await?;
+        let reply = self
+            .call_host(host, group, R::IS_COMMAND, bytes, deadline)
+            .await?;
         Reply::decode(reply).map_err(|error| {
             Error::undeliverable(
                 R::IS_COMMAND,
@@ -212,12 +257,16 @@ impl Router {
                 None => rpc.probe(host, group).await?.0,
             };
             let response = if is_command {
-                rpc.call(host, Kind::Command { group, to }, bytes.clone(), deadline).await?
+                rpc.call(host, Kind::Command { group, to }, bytes.clone(), deadline)
+                    .await?
             } else {
                 let call = rpc.call(host, Kind::Query(group), bytes.clone(), deadline);
                 let response = unless(self.wait_until_unreachable(host, group), call).await;
-                response
-                    .unwrap_or_else(|| Err(Error::unavailable(format!("host {host} no longer responds"))))?
+                response.unwrap_or_else(|| {
+                    Err(Error::unavailable(format!(
+                        "host {host} no longer responds"
+                    )))
+                })?
             };
             if let Some(leader) = response.leader {
                 self.leaders().insert(group, leader);
@@ -245,18 +294,26 @@ impl Router {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let backed_off = join(self.fetch_newer(map), sleep(&*self.context.clock, backoff));
-            let newer = self.context.map_where(deadline, |newer| newer.epoch() > map.epoch());
+            let newer = self
+                .context
+                .map_where(deadline, |newer| newer.epoch() > map.epoch());
             unless(backed_off, newer).await.transpose().map(drop)
         })
     }
 
     async fn fetch_newer(&self, map: &Map) {
         let context = &*self.context;
-        let Ok(mut fetches) = self.fetching.try_lock() else { return };
-        let others: Vec<NodeId> =
-            map.hosts().filter(|host| *host != context.id && !context.rpc.is_suspected(*host)).collect();
+        let Ok(mut fetches) = self.fetching.try_lock() else {
+            return;
+        };
+        let others: Vec<NodeId> = map
+            .hosts()
+            .filter(|host| *host != context.id && !context.rpc.is_suspected(*host))
+            .collect();
         *fetches = fetches.wrapping_add(1);
-        let Some(host) = fetches.checked_rem(others.len()).map(|index| others[index]) else { return };
+        let Some(host) = fetches.checked_rem(others.len()).map(|index| others[index]) else {
+            return;
+        };
         fetch_map(context, host, map.epoch()).await;
     }
 
@@ -274,7 +331,9 @@ pub(crate) fn group_by_partition<T>(
     let (mut groups, mut positions) = (Vec::<Vec<T>>::new(), BTreeMap::new());
     for item in items {
         let key = key(&item);
-        let group = map.partition_of(key).map(|partition| partition.group_after_split(key));
+        let group = map
+            .partition_of(key)
+            .map(|partition| partition.group_after_split(key));
         let position = *positions.entry(group).or_insert(groups.len());
         match groups.get_mut(position) {
             Some(group) => group.push(item),

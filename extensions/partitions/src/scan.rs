@@ -23,9 +23,13 @@ where
     while !cursor.is_done() {
         let map = newest_map().await?;
         if stale_epoch.take().is_some_and(|stale| map.epoch() <= stale) {
-            return Err(Error::unavailable("a range was split, and the new map has not arrived"));
+            return Err(Error::unavailable(
+                "a range was split, and the new map has not arrived",
+            ));
         }
-        let Some(span) = cursor.next_span(&map) else { break };
+        let Some(span) = cursor.next_span(&map) else {
+            break;
+        };
         match query(span.clone()).await {
             Ok(result) => {
                 results.push(result);
@@ -48,7 +52,10 @@ struct ScanCursor {
 
 impl ScanCursor {
     fn new(range: KeyRange) -> Self {
-        Self { rest: Some(range).filter(|range| !range.is_empty()), slot: 0 }
+        Self {
+            rest: Some(range).filter(|range| !range.is_empty()),
+            slot: 0,
+        }
     }
 
     const fn is_done(&self) -> bool {
@@ -60,15 +67,26 @@ impl ScanCursor {
         let rest = self.rest.as_ref()?;
         match &map.partition_of(rest.start.as_ref())?.span {
             Span::Range(range) => Some(Span::Range(range.intersection(rest))),
-            Span::Slot { .. } => map.partitions().get(self.slot).map(|partition| partition.span.clone()),
+            Span::Slot { .. } => map
+                .partitions()
+                .get(self.slot)
+                .map(|partition| partition.span.clone()),
         }
     }
 
     /// Moves past `span`, which [`next_span`](Self::next_span) has returned.
     fn advance(&mut self, span: &Span) {
-        let Span::Range(done) = span else { return self.slot += 1 };
-        let rest =
-            self.rest.take().zip(done.end.clone()).map(|(rest, start)| KeyRange { start, end: rest.end });
+        let Span::Range(done) = span else {
+            return self.slot += 1;
+        };
+        let rest = self
+            .rest
+            .take()
+            .zip(done.end.clone())
+            .map(|(rest, start)| KeyRange {
+                start,
+                end: rest.end,
+            });
         self.rest = rest.filter(|rest| !rest.is_empty());
     }
 }

@@ -61,18 +61,30 @@ impl Server {
     pub(crate) fn new(router: Arc<Router>) -> Self {
         let (procedures, running) = Default::default();
         let dedup = ReceivedCommands::new(router.context.rpc.incarnation());
-        Self { context: router.context.clone(), router, dedup, procedures, running, running_bytes: 0 }
+        Self {
+            context: router.context.clone(),
+            router,
+            dedup,
+            procedures,
+            running,
+            running_bytes: 0,
+        }
     }
 
     pub(crate) async fn run(mut self) {
         loop {
             poll_fn(|cx| {
-                while let Poll::Ready(Some((call, bytes, outcome))) = self.running.poll_next_unpin(cx) {
+                while let Poll::Ready(Some((call, bytes, outcome))) =
+                    self.running.poll_next_unpin(cx)
+                {
                     self.running_bytes -= bytes;
                     self.procedures.remove(&(call.from, call.id));
                     self.respond(call, outcome);
                 }
-                self.context.rpc.poll_arrival(cx).map(|arrival| self.handle_event(arrival))
+                self.context
+                    .rpc
+                    .poll_arrival(cx)
+                    .map(|arrival| self.handle_event(arrival))
             })
             .await;
             tokio::task::coop::consume_budget().await;
@@ -88,13 +100,37 @@ impl Server {
         match Head::of(&frame) {
             Some(Head::Call { id, floor, kind }) => {
                 let incarnation = self.dedup.token(from, id.incarnation);
-                self.serve(Call { from, id, kind, incarnation }, floor, frame.body);
+                self.serve(
+                    Call {
+                        from,
+                        id,
+                        kind,
+                        incarnation,
+                    },
+                    floor,
+                    frame.body,
+                );
             }
-            Some(Head::Response { id, incarnation, leader, outcome }) => {
+            Some(Head::Response {
+                id,
+                incarnation,
+                leader,
+                outcome,
+            }) => {
                 let outcome = outcome.map(|()| frame.body);
-                self.context.rpc.deliver_response(from, id, Response { incarnation, leader, outcome });
+                self.context.rpc.deliver_response(
+                    from,
+                    id,
+                    Response {
+                        incarnation,
+                        leader,
+                        outcome,
+                    },
+                );
             }
-            None => tracing::debug!("host {from} has sent a frame that these partitions cannot read"),
+            None => {
+                tracing::debug!("host {from} has sent a frame that these partitions cannot read")
+            }
         }
     }
 
@@ -120,7 +156,9 @@ impl Server {
                     RequestState::New if is_once(&body) => {
                         self.start_request(call, group, RequestKind::OnceCommand, body);
                     }
-                    RequestState::New => self.start_request(call, group, RequestKind::Command, body),
+                    RequestState::New => {
+                        self.start_request(call, group, RequestKind::Command, body)
+                    }
                     RequestState::Ended(response) => self.send(call, response),
                     RequestState::InProgress | RequestState::Forgotten => {}
                 }
@@ -145,7 +183,10 @@ impl Server {
             EndExport::ID => self.start::<EndExport>(call, body),
             Inspect::ID => self.start::<Inspect>(call, body),
             _ => {
-                let reason = format!("host {} does not know procedure {id}; upgrade it", self.context.id);
+                let reason = format!(
+                    "host {} does not know procedure {id}; upgrade it",
+                    self.context.id
+                );
                 self.respond(call, Err(Error::refused(reason)));
             }
         }
@@ -170,7 +211,12 @@ impl Server {
             return self.respond(call, Err(self.context.not_admitted()));
         }
         let (context, body_bytes) = (self.context.clone(), body.len());
-        let outcome = async move { context.partition_type.execute(&context, group, kind, body).await };
+        let outcome = async move {
+            context
+                .partition_type
+                .execute(&context, group, kind, body)
+                .await
+        };
         self.admit(call, body_bytes, outcome);
     }
 
@@ -182,30 +228,57 @@ impl Server {
         outcome: impl Future<Output = Result<Bytes, Error>> + Send + 'static,
     ) -> bool {
         let bytes = CALL_BYTES + body_bytes;
-        if self.running_bytes > 0 && self.running_bytes + bytes > self.context.config.served_bytes_max {
-            self.respond(call, Err(Error::unavailable(format!("host {} is busy", self.context.id))));
+        if self.running_bytes > 0
+            && self.running_bytes + bytes > self.context.config.served_bytes_max
+        {
+            self.respond(
+                call,
+                Err(Error::unavailable(format!(
+                    "host {} is busy",
+                    self.context.id
+                ))),
+            );
             return false;
         }
         self.running_bytes += bytes;
-        self.running.push(outcome.map(move |outcome| (call, bytes, outcome)).boxed());
+        self.running
+            .push(outcome.map(move |outcome| (call, bytes, outcome)).boxed());
         true
     }
 
     fn respond(&mut self, call: Call, outcome: Result<Bytes, Error>) {
-        let Call { from, id, kind, incarnation } = call;
+        let Call {
+            from,
+            id,
+            kind,
+            incarnation,
+        } = call;
         let leader = match kind {
             Kind::Query(group) | Kind::Command { group, .. } => self.context.leader_of(group),
             Kind::Probe(_) | Kind::Map { .. } | Kind::Procedure(_) => None,
         };
-        let frame_of = |outcome, body| Head::Response { id, incarnation, leader, outcome }.frame(body);
+        let frame_of = |outcome, body| {
+            Head::Response {
+                id,
+                incarnation,
+                leader,
+                outcome,
+            }
+            .frame(body)
+        };
         let mut frame = match outcome {
             Ok(body) => frame_of(Ok(()), body),
             Err(error) => frame_of(Err(error), Bytes::new()),
         };
         let (bytes, bytes_max) = (frame.len(), self.context.rpc.frame_bytes_max());
         if bytes > bytes_max {
-            let reason = format!("the response takes {bytes} bytes, and the frame size limit is {bytes_max}");
-            frame = frame_of(Err(Error::undeliverable(kind.is_command(), reason)), Bytes::new());
+            let reason = format!(
+                "the response takes {bytes} bytes, and the frame size limit is {bytes_max}"
+            );
+            frame = frame_of(
+                Err(Error::undeliverable(kind.is_command(), reason)),
+                Bytes::new(),
+            );
         }
         if kind.is_command() {
             self.dedup.cache_response(from, id, &frame);

@@ -80,7 +80,9 @@ pub fn stable_hash(key: &[u8]) -> u64 {
 }
 
 pub(crate) fn slot_of(key: &[u8], count: u32) -> Option<u32> {
-    stable_hash(key).checked_rem(u64::from(count)).map(|slot| slot as u32)
+    stable_hash(key)
+        .checked_rem(u64::from(count))
+        .map(|slot| slot as u32)
 }
 
 #[cfg(test)]
@@ -103,7 +105,10 @@ mod tests {
             let key = [8, 4, 0].map(|shift| (number >> shift << 4) as u8);
             counts[slot_of(&key, 16).unwrap() as usize] += 1;
         }
-        assert!(counts.iter().all(|count| (192..320).contains(count)), "{counts:?}");
+        assert!(
+            counts.iter().all(|count| (192..320).contains(count)),
+            "{counts:?}"
+        );
     }
 
     #[test]
@@ -113,7 +118,10 @@ mod tests {
             ["f", "g", "o~", "p"].map(|key| span.contains(key.as_bytes())),
             [false, true, true, false]
         );
-        assert_eq!(["f", "g", "p"].map(|at| span.cut(&at.into())), [None, None, None]);
+        assert_eq!(
+            ["f", "g", "p"].map(|at| span.cut(&at.into())),
+            [None, None, None]
+        );
         let (lower, upper) = span.cut(&"k".into()).unwrap();
         assert_eq!(format!("{lower} {upper}"), r#""g".."k" "k".."p""#);
         assert!(

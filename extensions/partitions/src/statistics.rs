@@ -39,8 +39,18 @@ pub struct PlannerReport {
 
 impl PlannerReport {
     pub(crate) fn new(host: NodeId) -> Self {
-        let (actions, waits, last_error, transfers, moves, splits, replacements) = Default::default();
-        Self { host, actions, waits, last_error, transfers, moves, splits, replacements }
+        let (actions, waits, last_error, transfers, moves, splits, replacements) =
+            Default::default();
+        Self {
+            host,
+            actions,
+            waits,
+            last_error,
+            transfers,
+            moves,
+            splits,
+            replacements,
+        }
     }
 }
 
@@ -63,7 +73,10 @@ impl Load {
     fn advance(&mut self, now: Time) {
         let age = now.since(self.current_since);
         if age >= 2 * LOAD_WINDOW {
-            *self = Self { current_since: now, ..Self::default() };
+            *self = Self {
+                current_since: now,
+                ..Self::default()
+            };
         } else if age >= LOAD_WINDOW {
             self.previous = mem::take(&mut self.current);
             self.current_since = self.current_since + LOAD_WINDOW;
@@ -96,7 +109,8 @@ impl Statistics {
 
     /// Returns the host's rank, in the order of leader placement: the engine's priority, the preferred zone, the host's priority.
     pub(crate) fn leader_rank(&self, engine_priority: u8) -> Option<u32> {
-        self.configured_rank.map(|rank| u32::from(engine_priority) << 16 | rank)
+        self.configured_rank
+            .map(|rank| u32::from(engine_priority) << 16 | rank)
     }
 
     pub(crate) fn zones(&self) -> MutexGuard<'_, BTreeMap<NodeId, String>> {
@@ -110,7 +124,11 @@ impl Statistics {
     pub(crate) fn count_request(&self, group: GroupId, is_write: bool, now: Time) {
         let mut load = self.load_at(now);
         let requests = load.current.entry(group).or_default();
-        *(if is_write { &mut requests.writes } else { &mut requests.reads }) += 1;
+        *(if is_write {
+            &mut requests.writes
+        } else {
+            &mut requests.reads
+        }) += 1;
     }
 
     /// Returns the length of a period that ends at `now`, and the requests of each group in that period.
@@ -137,7 +155,10 @@ mod tests {
 
     #[test]
     fn recent_requests_give_steady_rate_and_expire() {
-        let (statistics, group) = (Statistics::new(NodeId(1), &NodeConfig::default()), GroupId(7));
+        let (statistics, group) = (
+            Statistics::new(NodeId(1), &NodeConfig::default()),
+            GroupId(7),
+        );
         let at = |seconds| Time::ZERO + Duration::from_secs(seconds);
         for second in 0..35 {
             [true, false, false]
@@ -145,22 +166,42 @@ mod tests {
                 .for_each(|is_write| statistics.count_request(group, is_write, at(second)));
         }
         let (period, requests) = statistics.recent_requests(at(35));
-        assert_eq!((period.as_secs(), requests[&group]), (15, Requests { writes: 15, reads: 30 }));
+        assert_eq!(
+            (period.as_secs(), requests[&group]),
+            (
+                15,
+                Requests {
+                    writes: 15,
+                    reads: 30
+                }
+            )
+        );
         assert_eq!(statistics.recent_requests(at(41)).1[&group].writes, 5);
         assert_eq!(statistics.recent_requests(at(50)).1, BTreeMap::new());
     }
 
     #[test]
     fn leader_rank_has_order_of_leader_placement() {
-        let rank = |config: NodeConfig, engine| Statistics::new(NodeId(1), &config).leader_rank(engine);
-        let in_zone = |zone: &str| NodeConfig::default().zone(zone).preferred_zone(Some("a".to_owned()));
+        let rank =
+            |config: NodeConfig, engine| Statistics::new(NodeId(1), &config).leader_rank(engine);
+        let in_zone = |zone: &str| {
+            NodeConfig::default()
+                .zone(zone)
+                .preferred_zone(Some("a".to_owned()))
+        };
         let ranks = [
-            rank(NodeConfig::default().leader_placement(LeaderPlacement::Latency), 9),
+            rank(
+                NodeConfig::default().leader_placement(LeaderPlacement::Latency),
+                9,
+            ),
             rank(in_zone("b"), 0),
             rank(in_zone("b").leader_priority(255), 0),
             rank(in_zone("a"), 0),
             rank(in_zone("b"), 1),
         ];
-        assert!(ranks[0].is_none() && ranks.is_sorted_by(|a, b| a < b), "{ranks:?}");
+        assert!(
+            ranks[0].is_none() && ranks.is_sorted_by(|a, b| a < b),
+            "{ranks:?}"
+        );
     }
 }

@@ -7,9 +7,16 @@ use consensus_api::Address;
 /// Parses an address to listen on. A port alone, such as `7000`, `:7000` or `*:7000`, means all IPv4 interfaces.
 pub fn listen(text: &str) -> Result<String, String> {
     let text = without_http(text);
-    let address =
-        with_host(text.strip_prefix('*').filter(|rest| rest.starts_with(':')).unwrap_or(text), "0.0.0.0");
-    address.parse::<Address>().map(|address| address.to_string()).map_err(|error| error.to_string())
+    let address = with_host(
+        text.strip_prefix('*')
+            .filter(|rest| rest.starts_with(':'))
+            .unwrap_or(text),
+        "0.0.0.0",
+    );
+    address
+        .parse::<Address>()
+        .map(|address| address.to_string())
+        .map_err(|error| error.to_string())
 }
 
 /// Parses an address to connect to. A port alone, such as `6401` or `:6401`, means this machine.
@@ -21,9 +28,13 @@ pub fn connect(text: &str) -> Result<String, String> {
 pub fn advertised(text: &str) -> Result<String, String> {
     let text = without_http(text);
     if let Some(port) = port_alone(text) {
-        return Err(format!("{text:?} has no host; write HOST:{port}, as the other machines reach it"));
+        return Err(format!(
+            "{text:?} has no host; write HOST:{port}, as the other machines reach it"
+        ));
     }
-    Address::to_dial(text).map(|address| address.to_string()).map_err(|error| error.to_string())
+    Address::to_dial(text)
+        .map(|address| address.to_string())
+        .map_err(|error| error.to_string())
 }
 
 /// Parses an address as [`connect`] does, but returns an invalid address unchanged.
@@ -41,7 +52,10 @@ fn without_http(text: &str) -> &str {
 }
 
 fn port_alone(text: &str) -> Option<u16> {
-    let text = text.strip_prefix("tcp://").unwrap_or(text).trim_end_matches('/');
+    let text = text
+        .strip_prefix("tcp://")
+        .unwrap_or(text)
+        .trim_end_matches('/');
     text.strip_prefix(':').unwrap_or(text).parse().ok()
 }
 

@@ -36,7 +36,9 @@ pub fn try_parse<P: Parser>(
 
 fn with_clean_environment(command: Command) -> Command {
     let clean = |arg: Arg| {
-        let Some(value) = arg.get_env().and_then(|name| env::var(name).ok()) else { return arg };
+        let Some(value) = arg.get_env().and_then(|name| env::var(name).ok()) else {
+            return arg;
+        };
         match clean_value(&arg, value.trim()) {
             clean if clean.is_empty() => arg.env(None),
             clean if clean == value => arg,
@@ -44,7 +46,9 @@ fn with_clean_environment(command: Command) -> Command {
             clean => arg.env(None).default_value(&*clean.leak()).required(false),
         }
     };
-    command.mut_args(clean).mut_subcommands(with_clean_environment)
+    command
+        .mut_args(clean)
+        .mut_subcommands(with_clean_environment)
 }
 
 /// Follows `words` through the subcommands, and cleans each word according to its role. Unknown words stay, so that clap reports them.
@@ -53,15 +57,14 @@ fn clean_words(mut command: &Command, mut words: impl Iterator<Item = OsString>)
     let mut position = 0;
     while let Some(word) = words.next() {
         let text = word.to_str().unwrap_or_default();
-        let (name, value) =
-            text.split_once('=').map_or((text.trim(), None), |(name, value)| (name, Some(value)));
+        let (name, value) = text
+            .split_once('=')
+            .map_or((text.trim(), None), |(name, value)| (name, Some(value)));
         if let Some(flag) = find_flag(command, name) {
-            clean.push(
-                value.map_or_else(
-                    || name.into(),
-                    |value| format!("{name}={}", clean_value(flag, value)).into(),
-                ),
-            );
+            clean.push(value.map_or_else(
+                || name.into(),
+                |value| format!("{name}={}", clean_value(flag, value)).into(),
+            ));
             if value.is_none() && flag.get_action().takes_values() {
                 clean.extend(words.next().map(|word| clean_word(flag, word)));
             }
@@ -69,7 +72,10 @@ fn clean_words(mut command: &Command, mut words: impl Iterator<Item = OsString>)
             clean.push(text.trim().into());
             (command, position) = (subcommand, 0);
         } else {
-            let positional = command.get_positionals().nth(position).filter(|_| !text.starts_with('-'));
+            let positional = command
+                .get_positionals()
+                .nth(position)
+                .filter(|_| !text.starts_with('-'));
             let Some(positional) = positional.filter(|it| !it.is_trailing_var_arg_set()) else {
                 clean.push(word);
                 break;
@@ -84,16 +90,22 @@ fn clean_words(mut command: &Command, mut words: impl Iterator<Item = OsString>)
 
 /// Returns the flag that `word` names, such as `--endpoint` or `-e`.
 fn find_flag<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
-    command.get_arguments().find(|arg| match word.strip_prefix("--") {
-        Some(long) => {
-            arg.get_long() == Some(long) || arg.get_all_aliases().is_some_and(|all| all.contains(&long))
-        }
-        None => arg.get_short().is_some_and(|short| word == format!("-{short}")),
-    })
+    command
+        .get_arguments()
+        .find(|arg| match word.strip_prefix("--") {
+            Some(long) => {
+                arg.get_long() == Some(long)
+                    || arg.get_all_aliases().is_some_and(|all| all.contains(&long))
+            }
+            None => arg
+                .get_short()
+                .is_some_and(|short| word == format!("-{short}")),
+        })
 }
 
 fn clean_word(arg: &Arg, word: OsString) -> OsString {
-    word.into_string().map_or_else(|word| word, |text| clean_value(arg, &text).into())
+    word.into_string()
+        .map_or_else(|word| word, |text| clean_value(arg, &text).into())
 }
 
 fn clean_value(arg: &Arg, value: &str) -> String {
@@ -104,7 +116,9 @@ fn clean_value(arg: &Arg, value: &str) -> String {
         TypeId::of::<u64>(),
         TypeId::of::<usize>(),
     ];
-    let is_integer = integers.into_iter().any(|integer| arg.get_value_parser().type_id() == integer);
+    let is_integer = integers
+        .into_iter()
+        .any(|integer| arg.get_value_parser().type_id() == integer);
     if arg.get_value_delimiter() == Some(',') {
         list::split(value).join(",")
     } else if is_integer || !arg.get_possible_values().is_empty() {

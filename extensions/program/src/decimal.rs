@@ -15,17 +15,27 @@ impl Decimal {
     pub(crate) fn split(text: &str) -> Option<(Self, &str)> {
         let text = text.strip_prefix('+').unwrap_or(text);
         let (whole, rest) = split_digits(text);
-        let (mut fraction, rest) = rest.strip_prefix('.').map_or((String::new(), rest), split_digits);
+        let (mut fraction, rest) = rest
+            .strip_prefix('.')
+            .map_or((String::new(), rest), split_digits);
         fraction.truncate(FRACTION_DIGITS_MAX);
         let digits = (whole + &fraction).parse().ok()?;
         let (exponent, rest) = split_exponent(rest).unwrap_or((0, rest));
-        Some((Self { digits, exponent: i32::from(exponent) - i32::try_from(fraction.len()).ok()? }, rest))
+        Some((
+            Self {
+                digits,
+                exponent: i32::from(exponent) - i32::try_from(fraction.len()).ok()?,
+            },
+            rest,
+        ))
     }
 
     /// Returns the product with `unit`, rounded down. Returns `None` on overflow.
     pub(crate) fn times(self, unit: u128) -> Option<u128> {
-        let (product, power) =
-            (self.digits.checked_mul(unit)?, 10_u128.checked_pow(self.exponent.unsigned_abs()));
+        let (product, power) = (
+            self.digits.checked_mul(unit)?,
+            10_u128.checked_pow(self.exponent.unsigned_abs()),
+        );
         if self.exponent < 0 {
             Some(power.map_or(0, |power| product / power))
         } else {
@@ -48,7 +58,9 @@ fn split_digits(text: &str) -> (String, &str) {
 
 fn split_exponent(text: &str) -> Option<(i8, &str)> {
     let text = text.strip_prefix(['e', 'E'])?;
-    let rest =
-        text.strip_prefix(['+', '-']).unwrap_or(text).trim_start_matches(|sign: char| sign.is_ascii_digit());
+    let rest = text
+        .strip_prefix(['+', '-'])
+        .unwrap_or(text)
+        .trim_start_matches(|sign: char| sign.is_ascii_digit());
     Some((text[..text.len() - rest.len()].parse().ok()?, rest))
 }

@@ -46,10 +46,20 @@ fn parse(text: &str, default_unit: Duration) -> Option<Duration> {
     while !rest.is_empty() {
         let (number, tail) = Decimal::split(rest)?;
         let tail = tail.trim_start();
-        let (name, tail) = tail.split_at(tail.find(|sign: char| !sign.is_alphabetic()).unwrap_or(tail.len()));
-        let (_, unit) =
-            UNITS.iter().find(|(names, _)| names.iter().any(|it| it.eq_ignore_ascii_case(name)))?;
-        (rest, nanos) = (tail.trim_start(), nanos.checked_add(number.times(unit.as_nanos())?)?);
+        let (name, tail) = tail.split_at(
+            tail.find(|sign: char| !sign.is_alphabetic())
+                .unwrap_or(tail.len()),
+        );
+        let (_, unit) = UNITS
+            .iter()
+            .find(|(names, _)| names.iter().any(|it| it.eq_ignore_ascii_case(name)))?;
+        (rest, nanos) = (
+            tail.trim_start(),
+            nanos.checked_add(number.times(unit.as_nanos())?)?,
+        );
     }
-    Some(Duration::new(u64::try_from(nanos / NANOS_PER_SECOND).ok()?, (nanos % NANOS_PER_SECOND) as u32))
+    Some(Duration::new(
+        u64::try_from(nanos / NANOS_PER_SECOND).ok()?,
+        (nanos % NANOS_PER_SECOND) as u32,
+    ))
 }

@@ -39,11 +39,17 @@ mod tests {
     #[test]
     fn remedy_has_its_own_line() {
         let message = exit_message("kv", consensus_api::Error::StorageFull.into());
-        assert_eq!(message, "kv: the disk is full; it did not happen\nkv: remedy: make room and try again\n");
+        assert_eq!(
+            message,
+            "kv: the disk is full; it did not happen\nkv: remedy: make room and try again\n"
+        );
     }
 
     #[test]
     fn cause_with_semicolon_or_line_break_stays_on_one_line() {
-        assert_eq!(exit_message("kv", Explanation::new("a; b\nc")), "kv: a; b\\nc\n");
+        assert_eq!(
+            exit_message("kv", Explanation::new("a; b\nc")),
+            "kv: a; b\\nc\n"
+        );
     }
 }

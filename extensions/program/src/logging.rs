@@ -44,7 +44,9 @@ impl LogFormat {
     pub fn from_environment() -> Result<Self, String> {
         match env::var(FORMAT_VARIABLE).unwrap_or_default().trim() {
             "" => Ok(Self::default()),
-            name => name.parse().map_err(|remedy| format!("{FORMAT_VARIABLE} is {name:?}: {remedy}")),
+            name => name
+                .parse()
+                .map_err(|remedy| format!("{FORMAT_VARIABLE} is {name:?}: {remedy}")),
         }
     }
 }
@@ -84,7 +86,11 @@ pub struct Logging {
 impl Logging {
     /// Returns the setup that writes lines in `format`.
     pub const fn new(format: LogFormat) -> Self {
-        Self { format, level: None, rewrite: identity }
+        Self {
+            format,
+            level: None,
+            rewrite: identity,
+        }
     }
 
     /// Sets the level from a flag, which takes precedence over a level without a target in `RUST_LOG`.
@@ -101,14 +107,21 @@ impl Logging {
     ///
     /// `RUST_LOG` is a list such as `warn,quorate_transport_tcp=debug`. Targets that it does not name have the level `info`.
     pub fn init(self) {
-        let variable = env::var_os("RUST_LOG").unwrap_or_default().to_string_lossy().into_owned();
+        let variable = env::var_os("RUST_LOG")
+            .unwrap_or_default()
+            .to_string_lossy()
+            .into_owned();
         let (mut targets, invalid) = parse_filter(&variable);
         if let Some(level) = self.level {
             targets = targets.with_default(level);
         }
-        let lines = tracing_subscriber::fmt().with_max_level(Level::TRACE).with_ansi(false);
+        let lines = tracing_subscriber::fmt()
+            .with_max_level(Level::TRACE)
+            .with_ansi(false);
         // A full or closed standard error must not stop the service.
-        let lines = lines.with_writer(move || LineWriter(self.rewrite)).log_internal_errors(false);
+        let lines = lines
+            .with_writer(move || LineWriter(self.rewrite))
+            .log_internal_errors(false);
         let _ = match self.format {
             LogFormat::Text => lines.finish().with(targets).try_init(),
             LogFormat::Json => lines.json().finish().with(targets).try_init(),
@@ -125,15 +138,24 @@ impl Logging {
 /// Parses the value of `RUST_LOG`. Also returns its invalid parts.
 pub(crate) fn parse_filter(text: &str) -> (Targets, Vec<String>) {
     let (mut targets, mut invalid) = (Targets::new().with_default(Level::INFO), Vec::new());
-    let level = |text: &str| text.parse::<LevelFilter>().ok().filter(|_| !text.is_empty());
+    let level = |text: &str| {
+        text.parse::<LevelFilter>()
+            .ok()
+            .filter(|_| !text.is_empty())
+    };
     // `tracing` takes any word as a target, so a misspelt level would select nothing.
-    let is_target =
-        |word: &str| !word.contains('=') && (word.starts_with("quorate") || word.contains(['_', ':']));
-    for part in list::split(text).iter().flat_map(|item| item.split_whitespace()) {
+    let is_target = |word: &str| {
+        !word.contains('=') && (word.starts_with("quorate") || word.contains(['_', ':']))
+    };
+    for part in list::split(text)
+        .iter()
+        .flat_map(|item| item.split_whitespace())
+    {
         if let Some(level) = level(part) {
             targets = targets.with_default(level);
-        } else if let Some((target, level)) =
-            part.split_once('=').and_then(|(it, name)| Some((it, level(name)?)))
+        } else if let Some((target, level)) = part
+            .split_once('=')
+            .and_then(|(it, name)| Some((it, level(name)?)))
         {
             targets = targets.with_target(target, level);
         } else if is_target(part) {

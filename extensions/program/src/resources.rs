@@ -34,12 +34,19 @@ pub struct Usage {
 impl Usage {
     /// Returns the current usage. Blocks while it lists the open files.
     pub fn now() -> Option<Self> {
-        let (status, stat) = (read("/proc/self/status".as_ref())?, read("/proc/self/stat".as_ref())?);
+        let (status, stat) = (
+            read("/proc/self/status".as_ref())?,
+            read("/proc/self/stat".as_ref())?,
+        );
         // The program's name may contain spaces. Field 3 of proc_pid_stat(5) follows the name.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let time = |field: usize| {
             Some(Duration::from_millis(
-                fields.get(field - 3)?.parse::<u64>().ok()?.saturating_mul(CLOCK_TICK_MS),
+                fields
+                    .get(field - 3)?
+                    .parse::<u64>()
+                    .ok()?
+                    .saturating_mul(CLOCK_TICK_MS),
             ))
         };
         let booted_at = Duration::from_secs(number_after(&read("/proc/stat".as_ref())?, "btime")?);
@@ -55,28 +62,45 @@ impl Usage {
 }
 
 fn read(path: &Path) -> Option<String> {
-    fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
+    fs::read(path)
+        .ok()
+        .map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Returns the first number on the line of `text` that starts with `label`.
 fn number_after(text: &str, label: &str) -> Option<u64> {
-    text.lines().find_map(|line| line.strip_prefix(label))?.split_whitespace().next()?.parse().ok()
+    text.lines()
+        .find_map(|line| line.strip_prefix(label))?
+        .split_whitespace()
+        .next()?
+        .parse()
+        .ok()
 }
 
 /// Returns the lower of the soft limits on the data segment and on the address space.
 fn process_limit() -> Option<u64> {
     let limits = read("/proc/self/limits".as_ref())?;
-    ["Max data size", "Max address space"].into_iter().filter_map(|label| number_after(&limits, label)).min()
+    ["Max data size", "Max address space"]
+        .into_iter()
+        .filter_map(|label| number_after(&limits, label))
+        .min()
 }
 
 /// Returns the lowest of the physical memory and the limits of the control groups. `read` returns the content of a file.
 fn system_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let text = |path: &str| read(path.as_ref()).unwrap_or_default();
-    let physical = number_after(&text("/proc/meminfo"), "MemTotal:").map(|kib| kib.saturating_mul(1024));
+    let physical =
+        number_after(&text("/proc/meminfo"), "MemTotal:").map(|kib| kib.saturating_mul(1024));
     let (groups, mounts) = (text("/proc/self/cgroup"), text("/proc/self/mountinfo"));
-    let files = mounts.lines().filter_map(|mount| limit_files(mount, &groups)).flatten();
+    let files = mounts
+        .lines()
+        .filter_map(|mount| limit_files(mount, &groups))
+        .flatten();
     // An unlimited group has the value "max", or a number far above the physical memory.
-    files.filter_map(|file| read(&file)?.trim().parse().ok()).chain(physical).min()
+    files
+        .filter_map(|file| read(&file)?.trim().parse().ok())
+        .chain(physical)
+        .min()
 }
 
 /// Returns the files below a `mount` of `/proc/self/mountinfo` that may limit the memory of a process in `groups`.
@@ -85,19 +109,32 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
     let has_memory = |list: &str| list.split(',').any(|controller| controller == "memory");
     let (is_version_2, names) = match file_system.split(' ').collect::<Vec<_>>()[..] {
         ["cgroup2", ..] => (true, &["memory.max", "memory.high"][..]),
-        ["cgroup", _, options, ..] if has_memory(options) => (false, &["memory.limit_in_bytes"][..]),
+        ["cgroup", _, options, ..] if has_memory(options) => {
+            (false, &["memory.limit_in_bytes"][..])
+        }
         _ => return None,
     };
     let group = groups.lines().find_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-        if is_version_2 { controllers.is_empty() } else { has_memory(controllers) }.then_some(group)
+        if is_version_2 {
+            controllers.is_empty()
+        } else {
+            has_memory(controllers)
+        }
+        .then_some(group)
     })?;
     let mut fields = place.split(' ').skip(3);
     let (root, mount_point) = (fields.next()?, Path::new(fields.next()?));
     // A container may have only its own group mounted.
     let own = mount_point.join(Path::new(group).strip_prefix(root).unwrap_or(Path::new("")));
-    let directories = own.ancestors().take_while(|directory| directory.starts_with(mount_point));
-    Some(directories.flat_map(|directory| names.iter().map(|name| directory.join(name))).collect())
+    let directories = own
+        .ancestors()
+        .take_while(|directory| directory.starts_with(mount_point));
+    Some(
+        directories
+            .flat_map(|directory| names.iter().map(|name| directory.join(name)))
+            .collect(),
+    )
 }
 
 #[cfg(test)]
@@ -115,20 +152,47 @@ mod tests {
             ("/proc/self/mountinfo", mounts),
             ("/proc/self/cgroup", groups),
         ];
-        let find = |path: &Path| system.iter().chain(limits).find(|(name, _)| path == Path::new(name));
+        let find = |path: &Path| {
+            system
+                .iter()
+                .chain(limits)
+                .find(|(name, _)| path == Path::new(name))
+        };
         system_limit(&|path| find(path).map(|(_, text)| (*text).to_owned()))
     }
 
     #[test]
     fn memory_limit_is_lowest_of_groups_and_physical_memory() {
-        let (own, parent) = ("/sys/fs/cgroup/a/b/memory.max", "/sys/fs/cgroup/a/memory.max");
+        let (own, parent) = (
+            "/sys/fs/cgroup/a/b/memory.max",
+            "/sys/fs/cgroup/a/memory.max",
+        );
         assert_eq!(limit(VERSION_2, "0::/a/b\n", &[(own, "max\n")]), Some(8192));
-        assert_eq!(limit(VERSION_2, "0::/a/b\n", &[(own, "4000\n"), (parent, "3000\n")]), Some(3000));
-        assert_eq!(limit(VERSION_2, "0::/\n", &[("/sys/fs/cgroup/memory.high", "2000\n")]), Some(2000));
-        let (groups, own) =
-            ("5:cpu:/\n4:memory:/pod/app\n0::/\n", "/sys/fs/cgroup/memory/app/memory.limit_in_bytes");
+        assert_eq!(
+            limit(
+                VERSION_2,
+                "0::/a/b\n",
+                &[(own, "4000\n"), (parent, "3000\n")]
+            ),
+            Some(3000)
+        );
+        assert_eq!(
+            limit(
+                VERSION_2,
+                "0::/\n",
+                &[("/sys/fs/cgroup/memory.high", "2000\n")]
+            ),
+            Some(2000)
+        );
+        let (groups, own) = (
+            "5:cpu:/\n4:memory:/pod/app\n0::/\n",
+            "/sys/fs/cgroup/memory/app/memory.limit_in_bytes",
+        );
         assert_eq!(limit(VERSION_1, groups, &[(own, "1000\n")]), Some(1000));
-        assert_eq!(limit(VERSION_1, groups, &[(own, "9223372036854771712\n")]), Some(8192));
+        assert_eq!(
+            limit(VERSION_1, groups, &[(own, "9223372036854771712\n")]),
+            Some(8192)
+        );
         assert_eq!(system_limit(&|_| None), None);
     }
 
@@ -136,8 +200,14 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn usage_on_linux_is_plausible() {
         let usage = Usage::now().unwrap();
-        assert!((1..=memory_limit_bytes().unwrap()).contains(&usage.resident_bytes), "{usage:?}");
-        assert!((1..usage.open_files_max).contains(&usage.open_files), "{usage:?}");
+        assert!(
+            (1..=memory_limit_bytes().unwrap()).contains(&usage.resident_bytes),
+            "{usage:?}"
+        );
+        assert!(
+            (1..usage.open_files_max).contains(&usage.open_files),
+            "{usage:?}"
+        );
     }
 
     proptest! {

@@ -13,7 +13,9 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         let (number, unit) = Decimal::split(text.trim())?;
         let unit = unit_bytes(&unit.trim_start().to_ascii_lowercase())?;
         // A fraction without a unit is probably a size whose unit was forgotten.
-        u64::try_from(number.times(unit)?).ok().filter(|_| unit > 1 || number.is_whole())
+        u64::try_from(number.times(unit)?)
+            .ok()
+            .filter(|_| unit > 1 || number.is_whole())
     };
     parse().ok_or_else(|| "write a number of bytes, such as 1048576 or 1mb, or 512Mi".to_owned())
 }
@@ -37,8 +39,9 @@ fn unit_bytes(unit: &str) -> Option<u128> {
     if matches!(unit, "" | "b") {
         return Some(1);
     }
-    let (power, rest) =
-        (1..).zip(PREFIXES).find_map(|(power, prefix)| Some((power, unit.strip_prefix(prefix)?)))?;
+    let (power, rest) = (1..)
+        .zip(PREFIXES)
+        .find_map(|(power, prefix)| Some((power, unit.strip_prefix(prefix)?)))?;
     match rest {
         "" => Some(1000_u128.pow(power)),
         "b" | "i" | "ib" => Some(1024_u128.pow(power)),

@@ -29,7 +29,11 @@ fn duration_in_usual_forms_parses_exactly() {
         ("1_000ms", 1000),
         ("0s", 0),
     ] {
-        assert_eq!(duration::seconds(text), Ok(Duration::from_millis(millis)), "{text}");
+        assert_eq!(
+            duration::seconds(text),
+            Ok(Duration::from_millis(millis)),
+            "{text}"
+        );
     }
     assert_eq!(duration::milliseconds("30"), Ok(Duration::from_millis(30)));
     assert_eq!(duration::hours("1.5"), Ok(Duration::from_secs(5400)));
@@ -48,7 +52,10 @@ fn duration_in_usual_forms_parses_exactly() {
         "1e99",
         "99999999999999999999h",
     ] {
-        assert!(duration::seconds(wrong).is_err_and(|message| message.contains("such as 1.5s")), "{wrong}");
+        assert!(
+            duration::seconds(wrong).is_err_and(|message| message.contains("such as 1.5s")),
+            "{wrong}"
+        );
     }
 }
 
@@ -71,28 +78,68 @@ fn size_in_redis_and_kubernetes_units_parses() {
     ] {
         assert_eq!(size::bytes(text), Ok(bytes), "{text}");
     }
-    for wrong in ["", "MB", "1.5", "1,5MB", "-1", "1Mb1", "1x", "1Ei", "18446744073709551616", "99999999999g"]
-    {
-        assert!(size::bytes(wrong).is_err_and(|message| message.contains("512Mi")), "{wrong}");
+    for wrong in [
+        "",
+        "MB",
+        "1.5",
+        "1,5MB",
+        "-1",
+        "1Mb1",
+        "1x",
+        "1Ei",
+        "18446744073709551616",
+        "99999999999g",
+    ] {
+        assert!(
+            size::bytes(wrong).is_err_and(|message| message.contains("512Mi")),
+            "{wrong}"
+        );
     }
-    assert_eq!(["10_000", "10k", " 1e4\r", "0.01M"].map(size::count), [10_000; 4].map(Ok));
-    assert!(["", "1.5", "1Ki", "1m", "-1"].into_iter().all(|wrong| size::count(wrong).is_err()));
+    assert_eq!(
+        ["10_000", "10k", " 1e4\r", "0.01M"].map(size::count),
+        [10_000; 4].map(Ok)
+    );
+    assert!(
+        ["", "1.5", "1Ki", "1m", "-1"]
+            .into_iter()
+            .all(|wrong| size::count(wrong).is_err())
+    );
 }
 
 #[test]
 fn address_with_port_alone_depends_on_its_use() {
     for text in ["7000", ":7000", "http://:7000/", "tcp://:7000", " 7000\r"] {
-        assert_eq!(address::listen(text).as_deref(), Ok("0.0.0.0:7000"), "{text}");
-        assert_eq!(address::connect(text).as_deref(), Ok("127.0.0.1:7000"), "{text}");
-        assert!(address::advertised(text).is_err_and(|message| message.contains("HOST:7000")), "{text}");
+        assert_eq!(
+            address::listen(text).as_deref(),
+            Ok("0.0.0.0:7000"),
+            "{text}"
+        );
+        assert_eq!(
+            address::connect(text).as_deref(),
+            Ok("127.0.0.1:7000"),
+            "{text}"
+        );
+        assert!(
+            address::advertised(text).is_err_and(|message| message.contains("HOST:7000")),
+            "{text}"
+        );
     }
     assert_eq!(address::listen("*:7000").as_deref(), Ok("0.0.0.0:7000"));
     for parse in [address::listen, address::connect, address::advertised] {
         assert_eq!(parse("HTTP://node-1:7000/").as_deref(), Ok("node-1:7000"));
         assert_eq!(parse("tcp://[::1]:7000").as_deref(), Ok("[::1]:7000"));
         assert_eq!(parse("::1:7000").as_deref(), Ok("[::1]:7000"));
-        for wrong in ["", "node-1", "70000", "https://node-1:7000", "http://node-1:7000/path"] {
-            assert!(parse(wrong).is_err_and(|message| message.contains("write ")), "{wrong}");
+        for wrong in [
+            "",
+            "node-1",
+            "70000",
+            "https://node-1:7000",
+            "http://node-1:7000/path",
+        ] {
+            assert!(
+                parse(wrong).is_err_and(|message| message.contains("write ")),
+                "{wrong}"
+            );
         }
     }
     assert!(address::listen("0").is_ok() && address::connect("0").is_err());
@@ -101,7 +148,10 @@ fn address_with_port_alone_depends_on_its_use() {
 #[test]
 fn list_of_pairs_keeps_spaces_in_keys() {
     assert_eq!(list::split("1 = a:1 2=b:1,\r"), ["1=a:1", "2=b:1"]);
-    assert_eq!(list::split("first member=a:1, second member=b:1"), ["first member=a:1", "second member=b:1"]);
+    assert_eq!(
+        list::split("first member=a:1, second member=b:1"),
+        ["first member=a:1", "second member=b:1"]
+    );
     assert!(list::split(" ,\r\n").is_empty());
 }
 
@@ -131,12 +181,19 @@ fn log_filter_reports_invalid_parts_and_keeps_the_rest() {
         targets.would_enable("quorate_node", &Level::INFO)
             && !targets.would_enable("quorate_node", &Level::DEBUG)
     );
-    assert!(!parse_filter("WARN").0.would_enable("quorate_node", &Level::INFO));
+    assert!(
+        !parse_filter("WARN")
+            .0
+            .would_enable("quorate_node", &Level::INFO)
+    );
 }
 
 #[test]
 fn escaped_text_has_no_control_characters() {
-    assert_eq!(escaped("a\nb\u{1b}[2J\u{9b}\u{202e} ü"), "a\\nb\\u001b[2J\\u009b\\u202e ü");
+    assert_eq!(
+        escaped("a\nb\u{1b}[2J\u{9b}\u{202e} ü"),
+        "a\\nb\\u001b[2J\\u009b\\u202e ü"
+    );
 }
 
 #[derive(Parser, Debug)]
@@ -184,8 +241,13 @@ fn command_line_cleans_lists_and_numbers_but_not_paths() {
     ];
     let options = parse(&words).unwrap();
     assert!(options.json && options.endpoint == ["c"], "{options:?}");
-    let Action::Serve { id: 3, data, log } = options.action else { panic!("{options:?}") };
-    assert_eq!((data, log.log_format), (PathBuf::from("d\r"), LogFormat::Json));
+    let Action::Serve { id: 3, data, log } = options.action else {
+        panic!("{options:?}")
+    };
+    assert_eq!(
+        (data, log.log_format),
+        (PathBuf::from("d\r"), LogFormat::Json)
+    );
     assert_eq!(parse(&["-e", "a b,", "send"]).unwrap().endpoint, ["a", "b"]);
 }
 
@@ -193,12 +255,19 @@ fn command_line_cleans_lists_and_numbers_but_not_paths() {
 fn command_line_leaves_trailing_words_unchanged() {
     for sent in [&["SET", "--endpoint", "a b,\r"][..], &["SET", "--json\r"]] {
         let action = parse(&[&["send"], sent].concat()).unwrap().action;
-        assert!(matches!(&action, Action::Send { words } if words == sent), "{action:?}");
+        assert!(
+            matches!(&action, Action::Send { words } if words == sent),
+            "{action:?}"
+        );
     }
 }
 
 fn seeded(seed: u64) -> Config {
-    Config { rng_seed: RngSeed::Fixed(seed), failure_persistence: None, ..Config::default() }
+    Config {
+        rng_seed: RngSeed::Fixed(seed),
+        failure_persistence: None,
+        ..Config::default()
+    }
 }
 
 proptest! {
@@ -238,7 +307,10 @@ proptest! {
 fn check_any_input(text: &str) {
     let padded = format!(" {text}\r");
     assert_eq!(duration::seconds(text), duration::seconds(&padded));
-    assert_eq!((size::bytes(text), size::count(text)), (size::bytes(&padded), size::count(&padded)));
+    assert_eq!(
+        (size::bytes(text), size::count(text)),
+        (size::bytes(&padded), size::count(&padded))
+    );
     assert_eq!(name::parse(text), name::parse(&padded));
     for parse in [address::listen, address::connect, address::advertised] {
         if let Ok(address) = parse(text) {
@@ -248,7 +320,10 @@ fn check_any_input(text: &str) {
     let items = list::split(text);
     assert_eq!(list::split(&items.join(",")), items);
     assert!(!escaped(text).contains(char::is_control));
-    let _ = (parse_filter(text), parse(&text.split(' ').collect::<Vec<_>>()));
+    let _ = (
+        parse_filter(text),
+        parse(&text.split(' ').collect::<Vec<_>>()),
+    );
 }
 
 /// Joins fragments of valid values at random. `QUORATE_FUZZ_SECONDS` continues with further seeds for that time.
@@ -263,11 +338,15 @@ fn fuzz_parsers_keep_their_properties() {
         any::<char>().prop_map(String::from),
     ];
     let input = prop::collection::vec(fragment, 0..8).prop_map(|fragments| fragments.concat());
-    let time =
-        env::var("QUORATE_FUZZ_SECONDS").map_or(Duration::ZERO, |time| duration::seconds(&time).unwrap());
+    let time = env::var("QUORATE_FUZZ_SECONDS")
+        .map_or(Duration::ZERO, |time| duration::seconds(&time).unwrap());
     let (start, cases) = (Instant::now(), 2000);
     for seed in 1.. {
-        let outcome = TestRunner::new(Config { cases, ..seeded(seed) }).run(&input, |text| {
+        let outcome = TestRunner::new(Config {
+            cases,
+            ..seeded(seed)
+        })
+        .run(&input, |text| {
             check_any_input(&text);
             Ok(())
         });

@@ -58,17 +58,22 @@ options! {
 impl StatusPageConfig {
     fn check_consistency(&self) -> Result<(), OptionError> {
         if self.ready_max >= self.connection_max {
-            let problem = format!("is {:?}; it must be less than connection_max", self.ready_max);
+            let problem = format!(
+                "is {:?}; it must be less than connection_max",
+                self.ready_max
+            );
             return Err(OptionError::new("ready_max", problem));
         }
         let is_name = |host: &str| !host.is_empty() && !host.contains(['/', ':', '*', ' ']);
         if let Some(host) = self.hosts.iter().find(|host| !is_name(host)) {
-            let problem = format!("has {host:?}; write the name alone, such as orders-1.example.com");
+            let problem =
+                format!("has {host:?}; write the name alone, such as orders-1.example.com");
             return Err(OptionError::new("hosts", problem));
         }
         let is_web = |url: &str| url.starts_with("http://") || url.starts_with("https://");
         if let Some(url) = self.pages.values().find(|url| !is_web(url)) {
-            let problem = format!("has {url:?}; write the whole address, such as http://10.0.0.2:8080/");
+            let problem =
+                format!("has {url:?}; write the whole address, such as http://10.0.0.2:8080/");
             return Err(OptionError::new("pages", problem));
         }
         Ok(())

@@ -68,11 +68,15 @@ impl Member {
     /// Returns the member `id`, as seen by the node that reported `status`, with the member's own report from `health`.
     pub fn with_health(id: NodeId, status: &Status, health: &Health) -> Self {
         let mut member = Self::new(id, status);
-        let Some(checked) = health.member(id) else { return member };
+        let Some(checked) = health.member(id) else {
+            return member;
+        };
         // The status may lack the node's own address.
         member.address = member.address.or_else(|| checked.address.clone());
         member.zone.clone_from(&checked.zone);
-        let Some(report) = checked.report() else { return member };
+        let Some(report) = checked.report() else {
+            return member;
+        };
         member.responds = true;
         member.role = report.role.as_str();
         member.matched_index = member.matched_index.or(Some(report.commit.0));
@@ -86,7 +90,10 @@ impl Member {
     }
 
     fn new(id: NodeId, status: &Status) -> Self {
-        let connection = status.connections.iter().find(|connection| connection.peer == id);
+        let connection = status
+            .connections
+            .iter()
+            .find(|connection| connection.peer == id);
         let progress = status.peers.iter().find(|progress| progress.peer == id);
         let is_own = id == status.node;
         let matched = match progress {
@@ -96,7 +103,11 @@ impl Member {
         // Only the leader knows the last index of the log.
         let leads = status.role == Role::Leader;
         let dialled = || connection.map(|connection| connection.address.as_ref());
-        let address = status.membership.address(id).or_else(dialled).filter(|address| !address.is_empty());
+        let address = status
+            .membership
+            .address(id)
+            .or_else(dialled)
+            .filter(|address| !address.is_empty());
         Self {
             node: id.to_string(),
             address: address.map(str::to_owned),
@@ -109,7 +120,9 @@ impl Member {
                 None => Connection::Unknown,
             },
             matched_index: matched,
-            lag_entries: matched.filter(|_| leads).map(|matched| status.last.0.saturating_sub(matched)),
+            lag_entries: matched
+                .filter(|_| leads)
+                .map(|matched| status.last.0.saturating_sub(matched)),
             unacknowledged_bytes: progress.map(|progress| progress.inflight_bytes),
             needs_snapshot: progress.is_some_and(|progress| progress.needs_snapshot),
             page: None,

@@ -20,8 +20,15 @@ pub(crate) fn render<'a>(
     partition_gauges: impl Iterator<Item = &'a Gauge>,
     config: &StatusPageConfig,
 ) -> String {
-    let exported = config.metrics.as_ref().map(MetricsText::render).unwrap_or_default();
-    let mut page = Page::new(&exported, &[("cluster", cluster), ("node", &status.node.to_string())]);
+    let exported = config
+        .metrics
+        .as_ref()
+        .map(MetricsText::render)
+        .unwrap_or_default();
+    let mut page = Page::new(
+        &exported,
+        &[("cluster", cluster), ("node", &status.node.to_string())],
+    );
     append_status(&mut page, status);
     for gauge in health.gauges() {
         page.gauge(gauge.name, gauge.help, &gauge.samples);
@@ -41,23 +48,70 @@ pub(crate) fn render<'a>(
 fn append_status(page: &mut Page<'_>, status: &Status) {
     let is_leader = u64::from(status.role == Role::Leader);
     let gauges = [
-        ("quorate_is_leader", "1 while this node leads, else 0.", is_leader),
-        ("quorate_term", "Highest term known; the round of the ballot with Paxos.", status.generation.round),
-        ("quorate_round", "The same as quorate_term, under its former name.", status.generation.round),
-        ("quorate_last_index", "Last entry of this node's log.", status.last.0),
-        ("quorate_commit_index", "Everything up to this entry is committed.", status.commit.0),
-        ("quorate_applied_index", "Everything up to this entry is applied.", status.applied.0),
-        ("quorate_snapshot_index", "Last entry covered by the newest snapshot.", status.snapshot.0),
-        ("quorate_stopped", "1 once this node has stopped, else 0.", u64::from(status.stopped.is_some())),
+        (
+            "quorate_is_leader",
+            "1 while this node leads, else 0.",
+            is_leader,
+        ),
+        (
+            "quorate_term",
+            "Highest term known; the round of the ballot with Paxos.",
+            status.generation.round,
+        ),
+        (
+            "quorate_round",
+            "The same as quorate_term, under its former name.",
+            status.generation.round,
+        ),
+        (
+            "quorate_last_index",
+            "Last entry of this node's log.",
+            status.last.0,
+        ),
+        (
+            "quorate_commit_index",
+            "Everything up to this entry is committed.",
+            status.commit.0,
+        ),
+        (
+            "quorate_applied_index",
+            "Everything up to this entry is applied.",
+            status.applied.0,
+        ),
+        (
+            "quorate_snapshot_index",
+            "Last entry covered by the newest snapshot.",
+            status.snapshot.0,
+        ),
+        (
+            "quorate_stopped",
+            "1 once this node has stopped, else 0.",
+            u64::from(status.stopped.is_some()),
+        ),
     ];
     for (name, help, value) in gauges {
         page.gauge(name, help, &[(Vec::new(), value)]);
     }
-    let connected: Vec<_> =
-        status.connections.iter().map(|it| (it.peer, u64::from(it.reach == ConnectionState::Open))).collect();
-    page.peer_gauge("quorate_peer_connected", "1 while frames to this peer get through, else 0.", &connected);
-    let matched: Vec<_> = status.peers.iter().map(|peer| (peer.peer, peer.matched.0)).collect();
-    page.peer_gauge("quorate_peer_matched_index", "The peer holds the leader's log up to here.", &matched);
+    let connected: Vec<_> = status
+        .connections
+        .iter()
+        .map(|it| (it.peer, u64::from(it.reach == ConnectionState::Open)))
+        .collect();
+    page.peer_gauge(
+        "quorate_peer_connected",
+        "1 while frames to this peer get through, else 0.",
+        &connected,
+    );
+    let matched: Vec<_> = status
+        .peers
+        .iter()
+        .map(|peer| (peer.peer, peer.matched.0))
+        .collect();
+    page.peer_gauge(
+        "quorate_peer_matched_index",
+        "The peer holds the leader's log up to here.",
+        &matched,
+    );
 }
 
 /// The output of the service's exporter, followed by those of the node's metrics that it lacks. A
@@ -73,15 +127,25 @@ impl<'a> Page<'a> {
     /// Creates a page on which each of the node's samples has `labels`.
     fn new(exported: &'a str, labels: &[(&str, &str)]) -> Self {
         // Samples count, too: an exporter may omit `# TYPE`, or name a counter there without `_total`.
-        let lines = exported.lines().map(|line| line.strip_prefix("# TYPE ").unwrap_or(line));
-        let exported_names = lines.filter_map(|line| line.split([' ', '{']).next()).collect();
-        Self { exported, exported_names, own: Exposition::with_labels(labels) }
+        let lines = exported
+            .lines()
+            .map(|line| line.strip_prefix("# TYPE ").unwrap_or(line));
+        let exported_names = lines
+            .filter_map(|line| line.split([' ', '{']).next())
+            .collect();
+        Self {
+            exported,
+            exported_names,
+            own: Exposition::with_labels(labels),
+        }
     }
 
     /// Begins a metric. Returns `None` if the exporter has it.
     fn family<'b>(&'b mut self, name: &'b str, kind: &str, help: &str) -> Option<Family<'b>> {
         let histogram_count = format!("{name}_count");
-        if self.exported_names.contains(name) || self.exported_names.contains(histogram_count.as_str()) {
+        if self.exported_names.contains(name)
+            || self.exported_names.contains(histogram_count.as_str())
+        {
             return None;
         }
         Some(self.own.family(name, kind, help))
@@ -125,12 +189,32 @@ mod tests {
     #[test]
     fn metric_that_the_exporter_has_is_not_repeated() {
         for (exported, name, is_appended) in [
-            ("# TYPE writes_total counter\nwrites_total{node=\"1\"} 3\n", "writes_total", false),
-            ("# TYPE writes counter\nwrites_total 3\n", "writes_total", false),
+            (
+                "# TYPE writes_total counter\nwrites_total{node=\"1\"} 3\n",
+                "writes_total",
+                false,
+            ),
+            (
+                "# TYPE writes counter\nwrites_total 3\n",
+                "writes_total",
+                false,
+            ),
             ("# TYPE write_seconds summary\n", "write_seconds", false),
-            ("write_seconds_count{node=\"1\"} 3\n", "write_seconds", false),
-            ("# TYPE my_writes_total counter\nmy_writes_total 3\n", "writes_total", true),
-            ("# HELP jobs Unlike writes_total.\nwrites_total_bytes 3\n", "writes_total", true),
+            (
+                "write_seconds_count{node=\"1\"} 3\n",
+                "write_seconds",
+                false,
+            ),
+            (
+                "# TYPE my_writes_total counter\nmy_writes_total 3\n",
+                "writes_total",
+                true,
+            ),
+            (
+                "# HELP jobs Unlike writes_total.\nwrites_total_bytes 3\n",
+                "writes_total",
+                true,
+            ),
         ] {
             let mut page = Page::new(exported, &[("node", "1")]);
             page.gauge(name, "Help.", &[(Vec::new(), 7)]);

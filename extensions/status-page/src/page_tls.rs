@@ -41,7 +41,9 @@ impl PageTls {
             let (from, refusals) = (stream.peer_addr().ok(), Arc::clone(&refusals));
             let accepting = accept(stream);
             Box::pin(async move {
-                let accepted = accepting.await.inspect_err(|error| refusals.record_tls(from, error));
+                let accepted = accepting
+                    .await
+                    .inspect_err(|error| refusals.record_tls(from, error));
                 accepted.map(|stream| Box::new(stream) as Socket)
             })
         }))

@@ -20,11 +20,19 @@ pub(crate) fn advice(problem: &node::Problem, health: &Health) -> Advice {
         (ProblemKind::MemberUnreachable, Some(host)) => {
             let text = with_remedy("Start the host at its address, or check the network.");
             // Without a leader of the map, no replica can move.
-            (text, if health.has_leader() { replacements(host) } else { Vec::new() })
+            (
+                text,
+                if health.has_leader() {
+                    replacements(host)
+                } else {
+                    Vec::new()
+                },
+            )
         }
-        (ProblemKind::StoreRefused, Some(host)) if health.member(host).is_none() => {
-            (cause_of(problem), add("It should belong to the cluster", host))
-        }
+        (ProblemKind::StoreRefused, Some(host)) if health.member(host).is_none() => (
+            cause_of(problem),
+            add("It should belong to the cluster", host),
+        ),
         (ProblemKind::StoreRefused, Some(_)) => {
             let remedy = "The groups of the host add it again automatically. Each group needs a quorum without this host.";
             (with_remedy(remedy), Vec::new())
@@ -37,36 +45,56 @@ pub(crate) fn advice(problem: &node::Problem, health: &Health) -> Advice {
         (ProblemKind::NoLeader, Some(host)) if health.member(host).is_none() => {
             (problem.to_string(), add("It waits to be added", host))
         }
-        (ProblemKind::NoLeader, None) if !health.members.iter().any(|it| health.is_voter(it.node)) => {
-            (problem.to_string(), add("It waits to be added", health.observer))
+        (ProblemKind::NoLeader, None)
+            if !health.members.iter().any(|it| health.is_voter(it.node)) =>
+        {
+            (
+                problem.to_string(),
+                add("It waits to be added", health.observer),
+            )
         }
         (ProblemKind::NoLeader, None) if lacks_majority(health) && !problem.remedy.is_empty() => {
-            let absent = health.members.iter().filter(|member| member.report().is_none());
+            let absent = health
+                .members
+                .iter()
+                .filter(|member| member.report().is_none());
             let lost: Vec<String> = absent.map(|member| member.node.to_string()).collect();
             let recover = format!("{PROGRAM} recover --lost {}", lost.join(","));
             let text = with_remedy("Start the missing hosts, or restore the network.");
             (text, vec![("Their disks are permanently lost", recover)])
         }
-        (ProblemKind::ZoneMajority, _) => {
-            (problem.to_string(), vec![("To move a vote", format!("{PROGRAM} move GROUP FROM TO"))])
-        }
+        (ProblemKind::ZoneMajority, _) => (
+            problem.to_string(),
+            vec![("To move a vote", format!("{PROGRAM} move GROUP FROM TO"))],
+        ),
         _ => (problem.to_string(), Vec::new()),
     }
 }
 
 /// Returns the commands that give the replicas of the lost `host` to other hosts.
 fn replacements(host: NodeId) -> Vec<(&'static str, String)> {
-    let retire = format!("{PROGRAM} drain {host} && {PROGRAM} plan --run && {PROGRAM} remove-host {host}");
+    let retire =
+        format!("{PROGRAM} drain {host} && {PROGRAM} plan --run && {PROGRAM} remove-host {host}");
     vec![
-        ("It is lost, and a new host replaces it", format!("{PROGRAM} replace-host {host} NEW-ID HOST:PORT")),
+        (
+            "It is lost, and a new host replaces it",
+            format!("{PROGRAM} replace-host {host} NEW-ID HOST:PORT"),
+        ),
         ("It is lost, and enough hosts remain", retire),
     ]
 }
 
 /// Returns true if at least half of the voters have not responded.
 fn lacks_majority(health: &Health) -> bool {
-    let voters = health.members.iter().filter(|member| health.is_voter(member.node));
-    2 * voters.clone().filter(|voter| voter.report().is_none()).count() >= voters.count()
+    let voters = health
+        .members
+        .iter()
+        .filter(|member| health.is_voter(member.node));
+    2 * voters
+        .clone()
+        .filter(|voter| voter.report().is_none())
+        .count()
+        >= voters.count()
 }
 
 /// Returns the cause of `problem`, without the remedy that the cause may include.

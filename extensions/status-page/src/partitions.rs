@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use consensus_api::NodeId;
 use node::Status;
 use quorate_partitions::{
-    GroupHealth, GroupReport, HostReport, HostState, Partition, PartitionReport, Partitions, ReplicaReport,
-    Report, Span,
+    GroupHealth, GroupReport, HostReport, HostState, Partition, PartitionReport, Partitions,
+    ReplicaReport, Report, Span,
 };
 use serde::Serialize;
 use tokio::net::ToSocketAddrs;
@@ -17,8 +17,8 @@ use tokio::sync::Mutex;
 use crate::config::StatusPageConfig;
 use crate::server::StatusPage;
 use crate::source::{
-    Gauge, HealthFuture, MetricsFuture, PartitionsFuture, PartitionsSource, PartitionsState, ReadFuture,
-    StatusSource, Task,
+    Gauge, HealthFuture, MetricsFuture, PartitionsFuture, PartitionsSource, PartitionsState,
+    ReadFuture, StatusSource, Task,
 };
 
 /// Time for which a table is cached. A table costs a request to every host.
@@ -131,10 +131,16 @@ pub struct PartitionRow {
 impl PartitionTable {
     /// Creates the table of a report.
     pub fn new(report: &Report) -> Self {
-        let planner =
-            report.planner.iter().flat_map(|it| it.last_error.iter().chain(&it.waits).chain(&it.actions));
+        let planner = report
+            .planner
+            .iter()
+            .flat_map(|it| it.last_error.iter().chain(&it.waits).chain(&it.actions));
         let sentences = |it: consensus_api::health::Condition| {
-            format!("{} {}", node::sentence(&it.cause), node::sentence(&it.remedy))
+            format!(
+                "{} {}",
+                node::sentence(&it.cause),
+                node::sentence(&it.remedy)
+            )
         };
         Self {
             reporter: report.reporter.to_string(),
@@ -155,7 +161,10 @@ impl PartitionTable {
         let by_health =
             HEALTHS.map(|(_, name)| (vec![("health", name)], count(&|it| it.group.health == name)));
         let host = self.hosts.iter().find(|host| host.host == own.to_string());
-        let stuck_locks = self.partitions.iter().fold(0_u64, |sum, it| sum.saturating_add(it.stuck_locks));
+        let stuck_locks = self
+            .partitions
+            .iter()
+            .fold(0_u64, |sum, it| sum.saturating_add(it.stuck_locks));
         let plain = [
             (
                 "quorate_partitions_changing",
@@ -167,7 +176,11 @@ impl PartitionTable {
                 "Size of the largest partition.",
                 self.partitions.iter().filter_map(|it| it.bytes).max(),
             ),
-            ("quorate_stuck_locks", "Locks that the table cannot resolve.", Some(stuck_locks)),
+            (
+                "quorate_stuck_locks",
+                "Locks that the table cannot resolve.",
+                Some(stuck_locks),
+            ),
             (
                 "quorate_host_replicas",
                 "Replicas of partitions on this host.",
@@ -180,7 +193,11 @@ impl PartitionTable {
             ),
         ];
         let plain = plain.into_iter().filter_map(|(name, help, value)| {
-            Some(Gauge { name, help, samples: vec![(Vec::new(), value?)] })
+            Some(Gauge {
+                name,
+                help,
+                samples: vec![(Vec::new(), value?)],
+            })
         });
         [Gauge {
             name: "quorate_partitions",
@@ -237,7 +254,11 @@ impl GroupRow {
                 .find(|(health, _)| *health == group.health)
                 .map_or("unknown", |(_, name)| name),
             leader: group.leader.map(|leader| leader.to_string()),
-            lag_entries: group.replicas.iter().filter_map(|replica| replica.lag_entries).max(),
+            lag_entries: group
+                .replicas
+                .iter()
+                .filter_map(|replica| replica.lag_entries)
+                .max(),
             replicas: group.replicas.iter().map(replica).collect(),
         }
     }
@@ -246,7 +267,9 @@ impl GroupRow {
 impl PartitionRow {
     fn new(partition: &PartitionReport) -> Self {
         let hex = |key: &quorate_partitions::Key| {
-            key.0.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"))
+            key.0
+                .iter()
+                .fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"))
         };
         let (range, work) = (Span::range(&partition.span), partition.work());
         let attention = match partition.group.health {
@@ -291,10 +314,20 @@ impl<S: Partition> PartitionsSource for CachedPartitions<S> {
             if let Some((_, state)) = cached.as_ref().filter(|(at, _)| at.elapsed() < CACHE_TTL) {
                 return Ok(state.clone());
             }
-            let table =
-                PartitionTable::new(&self.partitions.report().await.map_err(|error| error.to_string())?);
-            let json = serde_json::to_vec(&table).map_err(|error| error.to_string())?.into();
-            let state = Arc::new(PartitionsState { json, gauges: table.gauges(self.partitions.id()) });
+            let table = PartitionTable::new(
+                &self
+                    .partitions
+                    .report()
+                    .await
+                    .map_err(|error| error.to_string())?,
+            );
+            let json = serde_json::to_vec(&table)
+                .map_err(|error| error.to_string())?
+                .into();
+            let state = Arc::new(PartitionsState {
+                json,
+                gauges: table.gauges(self.partitions.id()),
+            });
             *cached = Some((Instant::now(), state.clone()));
             Ok(state)
         })
@@ -341,7 +374,10 @@ impl StatusPageConfig {
         address: impl ToSocketAddrs,
         partitions: &Partitions<S>,
     ) -> io::Result<StatusPage> {
-        let source = CachedPartitions { partitions: partitions.clone(), cached: Mutex::new(None) };
+        let source = CachedPartitions {
+            partitions: partitions.clone(),
+            cached: Mutex::new(None),
+        };
         StatusPage::open_for_source(
             self,
             address,

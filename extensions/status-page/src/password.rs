@@ -46,10 +46,17 @@ impl PagePassword {
     /// The system's error, with the path; or [`InvalidData`](io::ErrorKind::InvalidData) if the file holds no password.
     pub fn from_file(path: impl AsRef<Path>) -> io::Result<Self> {
         let path = path.as_ref().to_owned();
-        let file = PasswordFile { path, subject: "the page's password", format: PasswordFormat::Bytes };
+        let file = PasswordFile {
+            path,
+            subject: "the page's password",
+            format: PasswordFormat::Bytes,
+        };
         let passwords = PasswordList::from_file(file)?;
         let from_file = Some(passwords.clone());
-        Ok(Self { is_right: Arc::new(move |given: &[u8]| passwords.matches(given)), from_file })
+        Ok(Self {
+            is_right: Arc::new(move |given: &[u8]| passwords.matches(given)),
+            from_file,
+        })
     }
 
     /// Reads the file again. The next request needs one of the new passwords.
@@ -67,7 +74,10 @@ impl PagePassword {
 
     /// Accepts every password for which `is_right` returns true, for a service with its own passwords. `is_right` should take constant time.
     pub fn verified_by(is_right: impl Fn(&[u8]) -> bool + Send + Sync + 'static) -> Self {
-        Self { is_right: Arc::new(is_right), from_file: None }
+        Self {
+            is_right: Arc::new(is_right),
+            from_file: None,
+        }
     }
 
     fn matches(&self, given: &[u8]) -> bool {
@@ -105,10 +115,15 @@ impl Authenticator {
         from: Option<SocketAddr>,
         password: Option<&PagePassword>,
     ) -> bool {
-        let Some(password) = password else { return true };
+        let Some(password) = password else {
+            return true;
+        };
         // Not a failed attempt: browsers send their first request without credentials.
-        let Some(header) = request.headers().get(AUTHORIZATION) else { return false };
-        let is_right = parse_authorization(header.as_bytes()).is_some_and(|given| password.matches(&given));
+        let Some(header) = request.headers().get(AUTHORIZATION) else {
+            return false;
+        };
+        let is_right =
+            parse_authorization(header.as_bytes()).is_some_and(|given| password.matches(&given));
         if !is_right {
             self.record_failure(from);
         }
@@ -118,9 +133,15 @@ impl Authenticator {
     fn record_failure(&self, from: Option<SocketAddr>) {
         let mut denied = lock(&self.denied);
         denied.count += 1;
-        if denied.last_logged.is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL) {
+        if denied
+            .last_logged
+            .is_none_or(|logged_at| logged_at.elapsed() >= LOG_INTERVAL)
+        {
             denied.last_logged = Some(Instant::now());
-            let from = from.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
+            let from = from.map_or_else(
+                || "an unknown address".to_owned(),
+                |address| address.to_string(),
+            );
             let count = denied.count;
             tracing::warn!(
                 "a reader of the status page at {from} gave a wrong password; such attempts since the start: {count}"
@@ -143,7 +164,10 @@ fn parse_authorization(header: &[u8]) -> Option<Vec<u8>> {
 
 /// Decodes base64 (RFC 4648) leniently: ignores any amount of padding, and trailing bits that complete no byte.
 fn from_base64(text: &[u8]) -> Option<Vec<u8>> {
-    let digits = text.iter().rposition(|digit| *digit != b'=').map_or(0, |last| last + 1);
+    let digits = text
+        .iter()
+        .rposition(|digit| *digit != b'=')
+        .map_or(0, |last| last + 1);
     // The decoder rejects some incomplete groups, so fill the last group with zero bits and drop the extra bytes.
     let mut groups = text[..digits].to_vec();
     groups.resize(digits.next_multiple_of(4), b'A');
@@ -178,7 +202,11 @@ mod tests {
             ("YW Jj", None),
             ("YW-_", None),
         ] {
-            assert_eq!(from_base64(text.as_bytes()).as_deref(), decoded.map(str::as_bytes), "{text}");
+            assert_eq!(
+                from_base64(text.as_bytes()).as_deref(),
+                decoded.map(str::as_bytes),
+                "{text}"
+            );
         }
     }
 
@@ -228,17 +256,27 @@ mod tests {
         ] {
             fs::write(&file, content).unwrap();
             assert_eq!(password.clone().reload().is_ok(), is_valid);
-            assert_eq!([b"old", b"new"].map(|given| password.matches(given)), accepted, "{content}");
+            assert_eq!(
+                [b"old", b"new"].map(|given| password.matches(given)),
+                accepted,
+                "{content}"
+            );
         }
     }
 
     #[test]
     fn file_with_byte_order_mark_or_in_utf_16_admits_password() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let utf_16: Vec<u8> = "\u{feff}sesame\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let utf_16: Vec<u8> = "\u{feff}sesame\r\n"
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
         for content in ["\u{feff}sesame\n".as_bytes(), &utf_16] {
             fs::write(&file, content).unwrap();
-            assert!(PagePassword::from_file(&file).unwrap().matches(b"sesame"), "{content:?}");
+            assert!(
+                PagePassword::from_file(&file).unwrap().matches(b"sesame"),
+                "{content:?}"
+            );
         }
     }
 
@@ -255,8 +293,15 @@ mod tests {
     fn password_matches_exactly_and_is_redacted_in_debug() {
         let password = PagePassword::new("sesame");
         assert!(password.matches(b"sesame"));
-        assert!(["", "Sesame", "sesam", "sesamee"].iter().all(|wrong| !password.matches(wrong.as_bytes())));
-        assert!(!PagePassword::new("").matches(b""), "an empty password admits nobody");
+        assert!(
+            ["", "Sesame", "sesam", "sesamee"]
+                .iter()
+                .all(|wrong| !password.matches(wrong.as_bytes()))
+        );
+        assert!(
+            !PagePassword::new("").matches(b""),
+            "an empty password admits nobody"
+        );
         assert_eq!(format!("{password:?}"), "PagePassword(..)");
     }
 }

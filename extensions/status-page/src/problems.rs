@@ -46,13 +46,17 @@ impl Problem {
         readiness: &Result<Duration, String>,
         admin_command: Option<&str>,
     ) -> Vec<Self> {
-        Self::with_advice(health, readiness, |it| (it.to_string(), commands(it, health, admin_command)))
+        Self::with_advice(health, readiness, |it| {
+            (it.to_string(), commands(it, health, admin_command))
+        })
     }
 
     /// Returns the problems like [`all`](Self::all), for the group of a map of partitions or of a partition. The remedies are commands of
     /// `quorate partitions`, because these groups refuse direct membership changes.
     pub fn all_of_partitions(health: &Health, readiness: &Result<Duration, String>) -> Vec<Self> {
-        Self::with_advice(health, readiness, |problem| partition_remedies::advice(problem, health))
+        Self::with_advice(health, readiness, |problem| {
+            partition_remedies::advice(problem, health)
+        })
     }
 
     fn with_advice(
@@ -68,21 +72,35 @@ impl Problem {
                 node: problem.node.map(|node| node.to_string()),
                 since_ms: problem.since.0,
                 text,
-                remedies: commands.into_iter().map(|(when, command)| Remedy { when, command }).collect(),
+                remedies: commands
+                    .into_iter()
+                    .map(|(when, command)| Remedy { when, command })
+                    .collect(),
             }
         };
-        let is_of_observer = |it: &&node::Problem| it.node.is_none_or(|node| node == health.observer);
-        let is_explained =
-            health.problems.iter().filter(is_of_observer).any(|it| it.severity == Severity::Error);
-        let failed_read = readiness.as_ref().err().filter(|_| !is_explained).map(|reason| Self {
-            kind: ProblemKind::Other,
-            severity: Severity::Error,
-            node: Some(health.observer.to_string()),
-            since_ms: health.checked_at.0,
-            text: sentence(reason),
-            remedies: Vec::new(),
-        });
-        failed_read.into_iter().chain(health.problems.iter().map(convert)).collect()
+        let is_of_observer =
+            |it: &&node::Problem| it.node.is_none_or(|node| node == health.observer);
+        let is_explained = health
+            .problems
+            .iter()
+            .filter(is_of_observer)
+            .any(|it| it.severity == Severity::Error);
+        let failed_read = readiness
+            .as_ref()
+            .err()
+            .filter(|_| !is_explained)
+            .map(|reason| Self {
+                kind: ProblemKind::Other,
+                severity: Severity::Error,
+                node: Some(health.observer.to_string()),
+                since_ms: health.checked_at.0,
+                text: sentence(reason),
+                remedies: Vec::new(),
+            });
+        failed_read
+            .into_iter()
+            .chain(health.problems.iter().map(convert))
+            .collect()
     }
 }
 
@@ -101,7 +119,9 @@ const LAG_ENTRIES_MAX: u64 = 10_000;
 
 /// Returns the health that follows from a single status.
 pub(crate) fn health_in(status: &Status) -> Health {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default();
     let committed = Index(status.commit.0.saturating_sub(LAG_ENTRIES_MAX));
     Health::from_status(status, committed, LogTime(now.as_millis() as u64))
 }
@@ -115,13 +135,28 @@ fn commands(
     // Only a leader can move or remove a member.
     let mut reports = health.members.iter().filter_map(MemberHealth::report);
     let has_leader = reports.any(|report| report.has_leader() && report.role != Role::Peer);
-    let is_absent = |node: &NodeId| health.member(*node).is_some_and(|member| member.report().is_none());
-    let Some(node) = problem.node.filter(|node| has_leader && is_absent(node)) else { return Vec::new() };
-    let (address, remove) = match admin_command {
-        Some(admin) => (format!("{admin} address {node} HOST:PORT"), format!("{admin} remove {node}")),
-        None => (format!("node.set_address({node}, \"HOST:PORT\")"), format!("node.remove({node})")),
+    let is_absent = |node: &NodeId| {
+        health
+            .member(*node)
+            .is_some_and(|member| member.report().is_none())
     };
-    let (address, remove) = (("It runs at another address", address), ("It is permanently lost", remove));
+    let Some(node) = problem.node.filter(|node| has_leader && is_absent(node)) else {
+        return Vec::new();
+    };
+    let (address, remove) = match admin_command {
+        Some(admin) => (
+            format!("{admin} address {node} HOST:PORT"),
+            format!("{admin} remove {node}"),
+        ),
+        None => (
+            format!("node.set_address({node}, \"HOST:PORT\")"),
+            format!("node.remove({node})"),
+        ),
+    };
+    let (address, remove) = (
+        ("It runs at another address", address),
+        ("It is permanently lost", remove),
+    );
     match problem.kind {
         ProblemKind::MemberUnreachable => vec![address, remove],
         ProblemKind::StoreRefused => vec![remove],

@@ -57,7 +57,10 @@ impl Report {
         readiness: Result<Duration, String>,
         config: &StatusPageConfig,
     ) -> Self {
-        Self { cluster, ..Self::from_health(&health_in(status), status, readiness, config) }
+        Self {
+            cluster,
+            ..Self::from_health(&health_in(status), status, readiness, config)
+        }
     }
 
     /// Creates the report from a node's health check and its status. `readiness` is the latency of a linearizable read on the node, or the
@@ -96,8 +99,10 @@ impl Report {
             Ok(_) if problems.is_empty() => State::Healthy,
             Ok(_) => State::Degraded,
         };
-        let member =
-            |id| Member { page: config.pages.get(&id).cloned(), ..Member::with_health(id, status, health) };
+        let member = |id| Member {
+            page: config.pages.get(&id).cloned(),
+            ..Member::with_health(id, status, health)
+        };
         Self {
             state,
             cluster: health.cluster.clone(),
@@ -105,7 +110,10 @@ impl Report {
             node: status.node.to_string(),
             engine: status.engine.0,
             role: status.role.as_str(),
-            leader: status.leader.filter(|_| status.role != Role::Peer).map(|leader| leader.to_string()),
+            leader: status
+                .leader
+                .filter(|_| status.role != Role::Peer)
+                .map(|leader| leader.to_string()),
             leader_placement: None,
             term: status.generation.round,
             ready: readiness.is_ok(),
@@ -117,8 +125,16 @@ impl Report {
             failures_tolerated: health.failures_tolerated(),
             members: status.membership.members().map(member).collect(),
             problems,
-            warnings: health.warnings.iter().map(|(_, text)| text.clone()).collect(),
-            warning_times_ms: health.warnings.iter().map(|(at, _)| Some(at.0).filter(|at| *at > 0)).collect(),
+            warnings: health
+                .warnings
+                .iter()
+                .map(|(_, text)| text.clone())
+                .collect(),
+            warning_times_ms: health
+                .warnings
+                .iter()
+                .map(|(at, _)| Some(at.0).filter(|at| *at > 0))
+                .collect(),
             checked_at_ms: health.checked_at.0,
             refresh_seconds: config.refresh_every.as_secs_f64(),
             has_partitions: false,
@@ -127,18 +143,27 @@ impl Report {
 
     /// Tells the page whether `/partitions.json` exists.
     pub(crate) fn with_partitions(self, has_partitions: bool) -> Self {
-        Self { has_partitions, ..self }
+        Self {
+            has_partitions,
+            ..self
+        }
     }
 
     /// Adds the ID of the node's cluster.
     #[must_use]
     pub fn with_cluster_id(self, id: Option<ClusterId>) -> Self {
-        Self { cluster_id: id.map(|id| id.to_string()), ..self }
+        Self {
+            cluster_id: id.map(|id| id.to_string()),
+            ..self
+        }
     }
 
     /// Adds the node's state of leader placement.
     #[must_use]
     pub fn with_leader_placement(self, placement: Option<PlacementStatus>) -> Self {
-        Self { leader_placement: placement.map(|placement| placement.to_string()), ..self }
+        Self {
+            leader_placement: placement.map(|placement| placement.to_string()),
+            ..self
+        }
     }
 }

@@ -82,7 +82,8 @@ impl Responder {
             "/" => {
                 let mut page = new_response(StatusCode::OK, "text/html; charset=utf-8", PAGE);
                 let policy = HeaderValue::from_static(PAGE_POLICY);
-                page.headers_mut().insert(header::CONTENT_SECURITY_POLICY, policy);
+                page.headers_mut()
+                    .insert(header::CONTENT_SECURITY_POLICY, policy);
                 page
             }
             "/health" => match self.source.status().stopped {
@@ -94,12 +95,20 @@ impl Responder {
                 Err(reason) => unavailable(&reason),
             },
             "/metrics" => {
-                let (health, families, partitions) =
-                    tokio::join!(self.health(), self.source.metric_families(), self.partitions());
+                let (health, families, partitions) = tokio::join!(
+                    self.health(),
+                    self.source.metric_families(),
+                    self.partitions()
+                );
                 let gauges = partitions.iter().flatten().flat_map(|state| &state.gauges);
                 let (cluster, status) = (self.source.cluster(), self.source.status());
-                let text = metrics::render(&cluster, &status, &health, &families, gauges, &self.config);
-                new_response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", text)
+                let text =
+                    metrics::render(&cluster, &status, &health, &families, gauges, &self.config);
+                new_response(
+                    StatusCode::OK,
+                    "text/plain; version=0.0.4; charset=utf-8",
+                    text,
+                )
             }
             "/status.json" => {
                 let (health, readiness) = tokio::join!(self.health(), self.readiness());
@@ -113,11 +122,17 @@ impl Responder {
                     .with_partitions(self.partitions.is_some());
                 match serde_json::to_vec(&report) {
                     Ok(json) => new_response(StatusCode::OK, "application/json", json),
-                    Err(error) => new_response(StatusCode::INTERNAL_SERVER_ERROR, TEXT, format!("{error}\n")),
+                    Err(error) => new_response(
+                        StatusCode::INTERNAL_SERVER_ERROR,
+                        TEXT,
+                        format!("{error}\n"),
+                    ),
                 }
             }
             "/partitions.json" => match self.partitions().await {
-                Some(Ok(state)) => new_response(StatusCode::OK, "application/json", state.json.clone()),
+                Some(Ok(state)) => {
+                    new_response(StatusCode::OK, "application/json", state.json.clone())
+                }
                 Some(Err(reason)) => unavailable(&reason),
                 None => new_response(StatusCode::NOT_FOUND, TEXT, NOT_FOUND),
             },
@@ -162,7 +177,9 @@ impl Responder {
         let readiness = match timeout(ready_max, self.source.read()).await {
             Ok(Ok(())) => Ok(begun.elapsed()),
             Ok(Err(reason)) => Err(reason),
-            Err(_) => Err(format!("a linearizable read took longer than {ready_max:?}")),
+            Err(_) => Err(format!(
+                "a linearizable read took longer than {ready_max:?}"
+            )),
         };
         *cached_readiness = Some((Instant::now(), readiness.clone()));
         readiness
@@ -178,11 +195,18 @@ pub(crate) fn screen<B>(
 ) -> Result<bool, Box<Response<Full<Bytes>>>> {
     if !has_allowed_host(request, &config.hosts) {
         let reason = "Call this page by an IP address, localhost, or a name that its service allows (the option `hosts`).\n";
-        return Err(Box::new(new_response(StatusCode::MISDIRECTED_REQUEST, TEXT, reason)));
+        return Err(Box::new(new_response(
+            StatusCode::MISDIRECTED_REQUEST,
+            TEXT,
+            reason,
+        )));
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let mut refusal = new_response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Only GET and HEAD.\n");
-        refusal.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+        let mut refusal =
+            new_response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Only GET and HEAD.\n");
+        refusal
+            .headers_mut()
+            .insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
         return Err(Box::new(refusal));
     }
     let path = request.uri().path();
@@ -190,7 +214,9 @@ pub(crate) fn screen<B>(
     if !may_read && !matches!(path, "/health" | "/ready") {
         let mut refusal = new_response(StatusCode::UNAUTHORIZED, TEXT, NO_PASSWORD);
         let challenge = HeaderValue::from_static("Basic realm=\"quorate\", charset=\"UTF-8\"");
-        refusal.headers_mut().insert(header::WWW_AUTHENTICATE, challenge);
+        refusal
+            .headers_mut()
+            .insert(header::WWW_AUTHENTICATE, challenge);
         return Err(Box::new(refusal));
     }
     Ok(may_read)
@@ -213,9 +239,14 @@ pub(crate) fn new_response(
         (header::CONTENT_SECURITY_POLICY, DATA_POLICY),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
-        (header::HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+        (
+            header::HeaderName::from_static("cross-origin-resource-policy"),
+            "same-origin",
+        ),
     ] {
-        response.headers_mut().insert(name, HeaderValue::from_static(value));
+        response
+            .headers_mut()
+            .insert(name, HeaderValue::from_static(value));
     }
     response
 }
@@ -228,7 +259,10 @@ fn has_allowed_host<B>(request: &Request<B>, hosts: &[String]) -> bool {
     let is_allowed = |host: &str| is_allowed(host, hosts);
     has_host
         && host_headers.all(|host| host.to_str().is_ok_and(is_allowed))
-        && request.uri().authority().is_none_or(|authority| is_allowed(authority.as_str()))
+        && request
+            .uri()
+            .authority()
+            .is_none_or(|authority| is_allowed(authority.as_str()))
 }
 
 fn is_allowed(host: &str, hosts: &[String]) -> bool {

@@ -69,14 +69,20 @@ impl StatusPage {
     ) -> io::Result<Self> {
         let (listener, address) = bind(&config, address).await?;
         if config.password.is_none() && !address.ip().to_canonical().is_loopback() {
-            let option = config.password_option.as_deref().unwrap_or("one with `StatusPageConfig::password`");
+            let option = config
+                .password_option
+                .as_deref()
+                .unwrap_or("one with `StatusPageConfig::password`");
             tracing::warn!(
                 node = source.status().node.0,
                 "the status page at {address} needs no password: any host that reaches it can read it; set {option}"
             );
         }
         let responder = Arc::new(Responder::new(source.clone(), partitions, config));
-        Ok(Self { address, accepting: tokio::spawn(source.supervise(Box::pin(accept(listener, responder)))) })
+        Ok(Self {
+            address,
+            accepting: tokio::spawn(source.supervise(Box::pin(accept(listener, responder)))),
+        })
     }
 
     /// Opens a page that has no node.
@@ -85,7 +91,10 @@ impl StatusPage {
         handler: impl Handler,
     ) -> io::Result<Self> {
         let (listener, address) = bind(handler.config(), address).await?;
-        Ok(Self { address, accepting: tokio::spawn(accept(listener, Arc::new(handler))) })
+        Ok(Self {
+            address,
+            accepting: tokio::spawn(accept(listener, Arc::new(handler))),
+        })
     }
 
     /// Returns the address that the page listens on.
@@ -116,7 +125,11 @@ impl Handler for Responder {
         Self::config(self)
     }
 
-    async fn handle(&self, request: &Request<Incoming>, from: Option<SocketAddr>) -> Response<Full<Bytes>> {
+    async fn handle(
+        &self,
+        request: &Request<Incoming>,
+        from: Option<SocketAddr>,
+    ) -> Response<Full<Bytes>> {
         self.respond(request, from).await
     }
 }
@@ -126,7 +139,9 @@ async fn bind(
     config: &StatusPageConfig,
     address: impl ToSocketAddrs,
 ) -> io::Result<(TcpListener, SocketAddr)> {
-    config.check().map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+    config
+        .check()
+        .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
     let listener = TcpListener::bind(address).await?;
     let address = listener.local_addr()?;
     Ok((listener, address))
@@ -143,15 +158,20 @@ async fn accept(listener: TcpListener, responder: Arc<impl Handler>) {
     // No connection is ever admitted: each serves a single request, so the oldest is most likely idle.
     let limit = ConnectionLimit::Pending(responder.config().connections_max);
     let mut port = AcceptLoop::new("the status page", listener.into(), limit);
-    port.run(move |stream, _| serve(stream, responder.clone())).await;
+    port.run(move |stream, _| serve(stream, responder.clone()))
+        .await;
 }
 
 /// Serves a request. A client that sends or reads too slowly is disconnected.
 async fn serve(stream: ByteStream, responder: Arc<impl Handler>) {
     // The page listens only on TCP, and `PageTls` needs the socket itself.
-    let Ok(stream) = stream.into_tcp() else { return };
-    let (connection_max, bytes_max) =
-        (responder.config().connection_max, responder.config().request_bytes_max);
+    let Ok(stream) = stream.into_tcp() else {
+        return;
+    };
+    let (connection_max, bytes_max) = (
+        responder.config().connection_max,
+        responder.config().request_bytes_max,
+    );
     let (from, tls) = (stream.peer_addr().ok(), responder.config().tls.clone());
     let service = service_fn(move |request| {
         let responder = responder.clone();
@@ -163,8 +183,12 @@ async fn serve(stream: ByteStream, responder: Arc<impl Handler>) {
             None => Box::new(stream),
         };
         let mut http = http1::Builder::new();
-        http.keep_alive(false).header_read_timeout(None).max_buf_size(bytes_max);
-        http.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+        http.keep_alive(false)
+            .header_read_timeout(None)
+            .max_buf_size(bytes_max);
+        http.serve_connection(TokioIo::new(stream), service)
+            .await
+            .map_err(io::Error::other)
     };
     if let Ok(Err(error)) = timeout(connection_max, connection).await {
         tracing::debug!("a client of the status page was not served: {error}");

@@ -26,7 +26,10 @@ pub(crate) trait PartitionsSource: Send + Sync + 'static {
 }
 
 /// The responses about partitions.
-#[cfg_attr(not(feature = "partitions"), allow(dead_code, reason = "only that feature has a source"))]
+#[cfg_attr(
+    not(feature = "partitions"),
+    allow(dead_code, reason = "only that feature has a source")
+)]
 pub(crate) struct PartitionsState {
     /// The content of `/partitions.json`.
     pub(crate) json: Bytes,
@@ -34,7 +37,10 @@ pub(crate) struct PartitionsState {
 }
 
 /// A metric of partitions.
-#[cfg_attr(not(feature = "partitions"), allow(dead_code, reason = "only that feature has a source"))]
+#[cfg_attr(
+    not(feature = "partitions"),
+    allow(dead_code, reason = "only that feature has a source")
+)]
 pub(crate) struct Gauge {
     pub(crate) name: &'static str,
     pub(crate) help: &'static str,
@@ -90,10 +96,15 @@ impl<S: StateMachine, D: 'static> StatusSource for Node<S, D> {
 
     fn read(&self) -> ReadFuture<'_> {
         Box::pin(async {
-            let report = self.health_report().await.map_err(|error| error.to_string())?;
+            let report = self
+                .health_report()
+                .await
+                .map_err(|error| error.to_string())?;
             match report.problem(ProblemKind::DiskFull) {
                 Some(problem) => Err(problem.to_string()),
-                None => Self::read(self, |_| ()).await.map_err(|error| error.to_string()),
+                None => Self::read(self, |_| ())
+                    .await
+                    .map_err(|error| error.to_string()),
             }
         })
     }

@@ -9,8 +9,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use consensus_api::{
-    ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress,
-    PeerRefusal, PeerRefusalKind, Role,
+    ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection,
+    PeerProgress, PeerRefusal, PeerRefusalKind, Role,
 };
 use node::Status;
 use tokio::runtime::Runtime;
@@ -47,17 +47,32 @@ impl StatusSource for FakeNode {
     }
 
     fn read(&self) -> ReadFuture<'_> {
-        if self.completes_reads { Box::pin(ready(Ok(()))) } else { Box::pin(pending()) }
+        if self.completes_reads {
+            Box::pin(ready(Ok(())))
+        } else {
+            Box::pin(pending())
+        }
     }
 }
 
 fn fake_node(status: Status) -> Arc<FakeNode> {
-    Arc::new(FakeNode { cluster: "orders", status: Mutex::new(status), completes_reads: true })
+    Arc::new(FakeNode {
+        cluster: "orders",
+        status: Mutex::new(status),
+        completes_reads: true,
+    })
 }
 
 /// Opens a page on `runtime`, so that the test's thread may block.
-fn open(runtime: &Runtime, address: SocketAddr, config: StatusPageConfig, node: Arc<FakeNode>) -> StatusPage {
-    runtime.block_on(StatusPage::open_for_source(config, address, node, None)).unwrap()
+fn open(
+    runtime: &Runtime,
+    address: SocketAddr,
+    config: StatusPageConfig,
+    node: Arc<FakeNode>,
+) -> StatusPage {
+    runtime
+        .block_on(StatusPage::open_for_source(config, address, node, None))
+        .unwrap()
 }
 
 fn any_port() -> SocketAddr {
@@ -65,15 +80,29 @@ fn any_port() -> SocketAddr {
 }
 
 fn connection(peer: u64, reach: ConnectionState, refusal: Option<&str>) -> PeerConnection {
-    let refusal =
-        refusal.map(|reason| PeerRefusal { kind: PeerRefusalKind::OutOfReach, reason: reason.into() });
+    let refusal = refusal.map(|reason| PeerRefusal {
+        kind: PeerRefusalKind::OutOfReach,
+        reason: reason.into(),
+    });
     let address = format!("10.0.0.{peer}:7000").into();
-    PeerConnection { peer: NodeId(peer), address, reach, calls: reach == ConnectionState::Open, refusal }
+    PeerConnection {
+        peer: NodeId(peer),
+        address,
+        reach,
+        calls: reach == ConnectionState::Open,
+        refusal,
+    }
 }
 
 fn progress(peer: u64, matched: u64) -> PeerProgress {
     let (matched, next) = (Index(matched), Index(matched + 1));
-    PeerProgress { peer: NodeId(peer), matched, next, inflight_bytes: 0, needs_snapshot: false }
+    PeerProgress {
+        peer: NodeId(peer),
+        matched,
+        next,
+        inflight_bytes: 0,
+        needs_snapshot: false,
+    }
 }
 
 /// Returns the status of the leader of 3 members, with both followers up to date.
@@ -103,25 +132,42 @@ fn leader() -> Status {
 
 /// Returns the status of the leader of 3 members, with node 3 unreachable.
 fn leader_without_node_3() -> Status {
-    let reason =
-        "node 3 does not answer at 10.0.0.3:7000: connection refused; start it there, or correct its address";
+    let reason = "node 3 does not answer at 10.0.0.3:7000: connection refused; start it there, or correct its address";
     let connections = vec![
         connection(2, ConnectionState::Open, None),
         connection(3, ConnectionState::Closed, Some(reason)),
     ];
     let peers = vec![progress(2, 184_218), progress(3, 171_004)];
-    Status { connections, peers, notes: vec![reason.to_owned()], ..leader() }
+    Status {
+        connections,
+        peers,
+        notes: vec![reason.to_owned()],
+        ..leader()
+    }
 }
 
 /// Returns the status of a candidate that reaches no peer.
 fn without_leader() -> Status {
     let closed = |peer| connection(peer, ConnectionState::Closed, Some("connection refused"));
     let (role, connections) = (Role::Candidate, vec![closed(2), closed(3)]);
-    Status { role, leader: None, connections, peers: Vec::new(), ..leader() }
+    Status {
+        role,
+        leader: None,
+        connections,
+        peers: Vec::new(),
+        ..leader()
+    }
 }
 
 fn stopped() -> Status {
     let stopped = Some("the log cannot be written: input/output error (os error 5)".into());
     let (role, connections) = (Role::Follower, Vec::new());
-    Status { role, leader: None, connections, peers: Vec::new(), stopped, ..leader() }
+    Status {
+        role,
+        leader: None,
+        connections,
+        peers: Vec::new(),
+        stopped,
+        ..leader()
+    }
 }

@@ -47,7 +47,16 @@ impl StatusPageConfig {
         reason: impl Fn() -> String + Send + Sync + 'static,
     ) -> io::Result<StatusPage> {
         let (cluster, authenticator) = (cluster.to_owned(), Authenticator::default());
-        StatusPage::open_for_handler(address, Waiting { config: self, authenticator, cluster, reason }).await
+        StatusPage::open_for_handler(
+            address,
+            Waiting {
+                config: self,
+                authenticator,
+                cluster,
+                reason,
+            },
+        )
+        .await
     }
 }
 
@@ -64,7 +73,11 @@ impl<F: Fn() -> String + Send + Sync + 'static> Handler for Waiting<F> {
         &self.config
     }
 
-    async fn handle(&self, request: &Request<Incoming>, from: Option<SocketAddr>) -> Response<Full<Bytes>> {
+    async fn handle(
+        &self,
+        request: &Request<Incoming>,
+        from: Option<SocketAddr>,
+    ) -> Response<Full<Bytes>> {
         let may_read = match screen(request, from, &self.config, &self.authenticator) {
             Ok(may_read) => may_read,
             Err(refusal) => return *refusal,
@@ -74,9 +87,11 @@ impl<F: Fn() -> String + Send + Sync + 'static> Handler for Waiting<F> {
             "/health" => new_response(StatusCode::OK, TEXT, "ok\n"),
             "/ready" if may_read => unavailable(&(self.reason)()),
             "/ready" => unavailable("unavailable"),
-            "/metrics" => {
-                new_response(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", self.metrics())
-            }
+            "/metrics" => new_response(
+                StatusCode::OK,
+                "text/plain; version=0.0.4; charset=utf-8",
+                self.metrics(),
+            ),
             "/status.json" => {
                 let (cluster, reason) = (&self.cluster, (self.reason)());
                 let report = serde_json::json!({ "state": "waiting", "cluster": cluster, "ready": false, "waiting_for": reason });
@@ -99,21 +114,31 @@ impl<F: Fn() -> String> Waiting<F> {
              <title>Waiting: {cluster}</title>\n<style>{STYLE}</style>\n<h1>Waiting for cluster {cluster}</h1>\n<p>{reason}</p>\n</html>\n"
         );
         let mut page = new_response(StatusCode::OK, "text/html; charset=utf-8", html);
-        page.headers_mut().insert(header::CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
+        page.headers_mut().insert(
+            header::CONTENT_SECURITY_POLICY,
+            HeaderValue::from_static(POLICY),
+        );
         page
     }
 
     fn metrics(&self) -> String {
         let mut page = Exposition::with_labels(&[("cluster", &self.cluster)]);
         page.gauge("quorate_waiting", "1 while the process has no node yet.", 1);
-        let exported = self.config.metrics.as_ref().map(MetricsText::render).unwrap_or_default();
+        let exported = self
+            .config
+            .metrics
+            .as_ref()
+            .map(MetricsText::render)
+            .unwrap_or_default();
         page.into_text() + &exported
     }
 }
 
 /// Escapes text for the content of an HTML element.
 fn html_text(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
 }
 
 #[cfg(test)]
@@ -125,12 +150,21 @@ mod tests {
     use crate::PagePassword;
 
     async fn open(config: StatusPageConfig) -> StatusPage {
-        config.open_waiting("127.0.0.1:0", "a\"<b>", || "no <seed> responds".to_owned()).await.unwrap()
+        config
+            .open_waiting("127.0.0.1:0", "a\"<b>", || "no <seed> responds".to_owned())
+            .await
+            .unwrap()
     }
 
     async fn get(page: &StatusPage, path: &str) -> String {
-        let (mut stream, mut reply) = (TcpStream::connect(page.local_addr()).await.unwrap(), String::new());
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+        let (mut stream, mut reply) = (
+            TcpStream::connect(page.local_addr()).await.unwrap(),
+            String::new(),
+        );
+        stream
+            .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
         stream.read_to_string(&mut reply).await.unwrap();
         reply
     }
@@ -141,13 +175,24 @@ mod tests {
         for (path, code, part) in [
             ("/health", " 200 ", "\nok\n"),
             ("/ready", " 503 ", "\nno <seed> responds\n"),
-            ("/", " 200 ", "cluster a\"&lt;b&gt;</h1>\n<p>no &lt;seed&gt; responds"),
-            ("/metrics", " 200 ", "\nquorate_waiting{cluster=\"a\\\"<b>\"} 1\n"),
+            (
+                "/",
+                " 200 ",
+                "cluster a\"&lt;b&gt;</h1>\n<p>no &lt;seed&gt; responds",
+            ),
+            (
+                "/metrics",
+                " 200 ",
+                "\nquorate_waiting{cluster=\"a\\\"<b>\"} 1\n",
+            ),
             ("/status.json", " 200 ", "\"state\":\"waiting\""),
             ("/other", " 404 ", "Not found"),
         ] {
             let reply = get(&page, path).await;
-            assert!(reply.contains(code) && reply.contains(part), "{path}: {reply}");
+            assert!(
+                reply.contains(code) && reply.contains(part),
+                "{path}: {reply}"
+            );
         }
         let address = page.local_addr();
         page.close().await;
@@ -156,12 +201,19 @@ mod tests {
 
     #[tokio::test]
     async fn waiting_page_with_password_hides_reason() {
-        let page = open(StatusPageConfig::default().password(Some(PagePassword::new("secret")))).await;
-        for (path, code) in
-            [("/health", " 200 "), ("/ready", " 503 "), ("/", " 401 "), ("/status.json", " 401 ")]
-        {
+        let page =
+            open(StatusPageConfig::default().password(Some(PagePassword::new("secret")))).await;
+        for (path, code) in [
+            ("/health", " 200 "),
+            ("/ready", " 503 "),
+            ("/", " 401 "),
+            ("/status.json", " 401 "),
+        ] {
             let reply = get(&page, path).await;
-            assert!(reply.contains(code) && !reply.contains("seed"), "{path}: {reply}");
+            assert!(
+                reply.contains(code) && !reply.contains("seed"),
+                "{path}: {reply}"
+            );
         }
     }
 }

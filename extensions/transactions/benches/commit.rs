@@ -81,8 +81,9 @@ impl Partition for Values {
     }
 
     fn split_off(&mut self, at: &[u8]) -> Self {
-        let (lower, upper) =
-            std::mem::take(&mut self.0).into_iter().partition(|(key, _)| key.as_bytes() < at);
+        let (lower, upper) = std::mem::take(&mut self.0)
+            .into_iter()
+            .partition(|(key, _)| key.as_bytes() < at);
         self.0 = lower;
         Self(upper)
     }
@@ -110,7 +111,9 @@ impl Work {
                 }
             }
             Self::Put(table, keys) => {
-                table.transact(async |t| keys.iter().try_for_each(|key| t.put(key, 1_u64))).await?;
+                table
+                    .transact(async |t| keys.iter().try_for_each(|key| t.put(key, 1_u64)))
+                    .await?;
             }
             Self::Count(table, keys) => {
                 let counted = table.transact(async |t| {
@@ -133,7 +136,11 @@ impl Work {
             let began = Instant::now();
             latencies.push(match self.once().await {
                 Ok(()) => Some(began.elapsed()),
-                Err(error) if error.downcast_ref() == Some(&quorate_transactions::Error::Conflict) => None,
+                Err(error)
+                    if error.downcast_ref() == Some(&quorate_transactions::Error::Conflict) =>
+                {
+                    None
+                }
                 Err(error) => return Err(error),
             });
         }
@@ -161,8 +168,12 @@ impl Series {
 
     async fn slice(&mut self, duration: Duration) -> Result<()> {
         let start = Instant::now();
-        for latencies in
-            try_join_all(self.clients.iter().map(|work| tokio::spawn(work.clone().repeat(duration)))).await?
+        for latencies in try_join_all(
+            self.clients
+                .iter()
+                .map(|work| tokio::spawn(work.clone().repeat(duration))),
+        )
+        .await?
         {
             let latencies = latencies?;
             self.conflicts += latencies.iter().filter(|latency| latency.is_none()).count();
@@ -187,8 +198,13 @@ fn hosts(directory: &Path) -> Result<Vec<Host<Raft>>> {
     let network = TcpNetwork::new(HOSTS);
     let mut hosts = Vec::new();
     for id in HOSTS {
-        let host = Host::builder("bench", id).storage(SharedFileLog::open(directory.join(id.to_string()))?);
-        hosts.push(host.transport(network.transport(id)).engine::<Raft>().start()?);
+        let host = Host::builder("bench", id)
+            .storage(SharedFileLog::open(directory.join(id.to_string()))?);
+        hosts.push(
+            host.transport(network.transport(id))
+                .engine::<Raft>()
+                .start()?,
+        );
     }
     Ok(hosts)
 }
@@ -201,20 +217,42 @@ const GROUPS_STARTED: u32 = (HOSTS.len() * GROUPS) as u32;
 async fn partitioned<S: Partition + Default>(
     hosts: &[Host<Raft>],
 ) -> Result<(usize, Vec<String>, Vec<Partitions<S>>)> {
-    let open = |host| Partitions::<S>::open(host).hosts(HOSTS).by_hash(GROUPS_STARTED).start();
-    let partitions = hosts.iter().map(open).collect::<std::result::Result<Vec<_>, _>>()?;
+    let open = |host| {
+        Partitions::<S>::open(host)
+            .hosts(HOSTS)
+            .by_hash(GROUPS_STARTED)
+            .start()
+    };
+    let partitions = hosts
+        .iter()
+        .map(open)
+        .collect::<std::result::Result<Vec<_>, _>>()?;
     try_join_all(partitions.iter().map(Partitions::ready)).await?;
-    let here = (0..HOSTS.len()).max_by_key(|host| partitions[*host].led().len()).ok_or("no hosts")?;
-    let key_in =
-        |span: &Span| (0..u32::MAX).map(|n| format!("account/{n}")).find(|key| span.contains(key.as_bytes()));
+    let here = (0..HOSTS.len())
+        .max_by_key(|host| partitions[*host].led().len())
+        .ok_or("no hosts")?;
+    let key_in = |span: &Span| {
+        (0..u32::MAX)
+            .map(|n| format!("account/{n}"))
+            .find(|key| span.contains(key.as_bytes()))
+    };
     let keys: Vec<String> = partitions[here].led().iter().filter_map(key_in).collect();
-    Ok((here, keys.get(..GROUPS).ok_or("some partitions have no leader")?.to_vec(), partitions))
+    Ok((
+        here,
+        keys.get(..GROUPS)
+            .ok_or("some partitions have no leader")?
+            .to_vec(),
+        partitions,
+    ))
 }
 
 /// Starts a group without partitions. Returns its members, the leader first.
 async fn counters(hosts: &[Host<Raft>]) -> Result<Vec<Node<Counter>>> {
     let start = |host: &Host<Raft>| host.group(1, HOSTS, Counter(0)).start();
-    let mut members = hosts.iter().map(start).collect::<std::result::Result<Vec<_>, _>>()?;
+    let mut members = hosts
+        .iter()
+        .map(start)
+        .collect::<std::result::Result<Vec<_>, _>>()?;
     let leader = members[0].wait_for_leader().await?;
     members.sort_by_key(|member| member.id() != leader);
     Ok(members)
@@ -236,29 +274,52 @@ async fn collecting(tablets: &Partitions<Tablet>, keys: &[String], is_short: boo
 /// Compares [`CONTENDERS`] clients that increment a hot key with 1 client on each of the same tables in turn.
 async fn hot_key(tables: &[Table], hot: &str, rounds: usize, slice_ms: u64) -> Result<()> {
     let access = ClientAccess::default().anonymous(Permission::Write);
-    let listeners =
-        try_join_all(tables.iter().map(|table| table.listen("127.0.0.1:0", access.clone()))).await?;
+    let listeners = try_join_all(
+        tables
+            .iter()
+            .map(|table| table.listen("127.0.0.1:0", access.clone())),
+    )
+    .await?;
     let mut remotes = Vec::new();
     for _ in 0..CONTENDERS {
-        let addresses = listeners.iter().map(|listener| listener.local_addr().to_string());
-        remotes.push(Table::remote(RemotePartitions::builder("bench", addresses).connect().await?)?);
+        let addresses = listeners
+            .iter()
+            .map(|listener| listener.local_addr().to_string());
+        remotes.push(Table::remote(
+            RemotePartitions::builder("bench", addresses)
+                .connect()
+                .await?,
+        )?);
     }
     println!(
         "\n| hot key, clients in | transaction | 1 client, per s | {CONTENDERS} clients, per s | ratio | conflicts |"
     );
     println!("|---|---|---|---|---|---|");
-    for (place, tables) in
-        [("3 hosts", tables), ("3 remote tables", &remotes[..3]), ("a remote table each", &remotes)]
-    {
+    for (place, tables) in [
+        ("3 hosts", tables),
+        ("3 remote tables", &remotes[..3]),
+        ("a remote table each", &remotes),
+    ] {
         for (kind, key_count) in [("transfer", 2), ("counter", 1)] {
             let work = |client: usize| {
                 let keys = [hot.to_owned(), format!("payee/{client}")];
-                Work::Count(tables[client % tables.len()].clone(), keys[..key_count].to_vec())
+                Work::Count(
+                    tables[client % tables.len()].clone(),
+                    keys[..key_count].to_vec(),
+                )
             };
             let mut singles = [0, 1, 2].map(|client| Series::of([work(client)]));
             let mut contended = Series::of((0..CONTENDERS).map(work));
-            run_interleaved(singles.iter_mut().chain([&mut contended]).collect(), rounds, slice_ms).await?;
-            let (alone, rate) = (singles.iter().map(Series::rate).sum::<f64>() / 3.0, contended.rate());
+            run_interleaved(
+                singles.iter_mut().chain([&mut contended]).collect(),
+                rounds,
+                slice_ms,
+            )
+            .await?;
+            let (alone, rate) = (
+                singles.iter().map(Series::rate).sum::<f64>() / 3.0,
+                contended.rate(),
+            );
             println!(
                 "| {place} | {kind} | {alone:.0} | {rate:.0} | {:.2} | {} |",
                 rate / alone,
@@ -276,11 +337,17 @@ async fn main() -> Result<()> {
     let is_short = has("--short") || !has("--bench");
     let (rounds, slice) = if is_short { (1_usize, 20) } else { (300, 20) };
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let (of_table, of_values) =
-        (hosts(&directory.path().join("table"))?, hosts(&directory.path().join("values"))?);
+    let (of_table, of_values) = (
+        hosts(&directory.path().join("table"))?,
+        hosts(&directory.path().join("values"))?,
+    );
     let (here, keys, tablets) = partitioned::<Tablet>(&of_table).await?;
     let (there, plain_keys, values) = partitioned::<Values>(&of_values).await?;
-    let tables = tablets.iter().cloned().map(Table::new).collect::<std::result::Result<Vec<_>, _>>()?;
+    let tables = tablets
+        .iter()
+        .cloned()
+        .map(Table::new)
+        .collect::<std::result::Result<Vec<_>, _>>()?;
     let counters = counters(&of_values).await?;
 
     let write = |keys: &[String]| Work::Write(values[there].clone(), keys.to_vec());
@@ -288,11 +355,23 @@ async fn main() -> Result<()> {
     let put = |keys: &[String]| Work::Put(tables[here].clone(), keys.to_vec());
     let mut singles = [
         ("a write to one partition", write(&plain_keys[..1])),
-        ("an addition in a group without partitions", Work::Add(counters[0].clone())),
-        ("a transaction that writes in one partition", put(&keys[..1])),
+        (
+            "an addition in a group without partitions",
+            Work::Add(counters[0].clone()),
+        ),
+        (
+            "a transaction that writes in one partition",
+            put(&keys[..1]),
+        ),
         ("... and reads the key first", count(&keys[1..2])),
-        ("two writes in a row, to two partitions", write(&plain_keys[2..4])),
-        ("a transaction that writes in two partitions", put(&keys[2..4])),
+        (
+            "two writes in a row, to two partitions",
+            write(&plain_keys[2..4]),
+        ),
+        (
+            "a transaction that writes in two partitions",
+            put(&keys[2..4]),
+        ),
         ("... and reads both keys first", count(&keys[2..4])),
         (
             "a transaction that writes in two partitions whose old versions expire",
@@ -303,9 +382,18 @@ async fn main() -> Result<()> {
     let mut writes = WIDTHS.map(|width| Series::of(plain_keys[..width].chunks(1).map(write)));
     let mut transactions = WIDTHS.map(|width| Series::of(keys[..width].chunks(1).map(count)));
     if !has("--hot-key") {
-        run_interleaved(singles.iter_mut().map(|(_, series)| series).collect(), rounds, slice).await?;
-        run_interleaved(writes.iter_mut().chain(&mut transactions).collect(), rounds.div_ceil(3), slice)
-            .await?;
+        run_interleaved(
+            singles.iter_mut().map(|(_, series)| series).collect(),
+            rounds,
+            slice,
+        )
+        .await?;
+        run_interleaved(
+            writes.iter_mut().chain(&mut transactions).collect(),
+            rounds.div_ceil(3),
+            slice,
+        )
+        .await?;
         report(&singles, &writes, &transactions);
     }
     // Each slice begins without a queue, and every client conflicts twice before it joins the queue. Short slices would measure only that.
@@ -337,9 +425,14 @@ fn report(singles: &[(&str, Series)], writes: &[Series], transactions: &[Series]
     println!("| one client | p50, ms | p99, ms | p50 in writes |\n|---|---|---|---|");
     for (kind, series) in singles {
         let (p50, p99) = (series.millis(50), series.millis(99));
-        println!("| {kind} | {p50:.3} | {p99:.3} | {:.2} |", p50 / singles[0].1.millis(50));
+        println!(
+            "| {kind} | {p50:.3} | {p99:.3} | {:.2} |",
+            p50 / singles[0].1.millis(50)
+        );
     }
-    println!("\n| partitions, one client each | transactions/s | times one | writes/s | times one |");
+    println!(
+        "\n| partitions, one client each | transactions/s | times one | writes/s | times one |"
+    );
     println!("|---|---|---|---|---|");
     for ((width, plain), series) in WIDTHS.iter().zip(writes).zip(transactions) {
         let (rate, plain) = (series.rate(), plain.rate());

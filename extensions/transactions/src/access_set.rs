@@ -31,7 +31,10 @@ pub(crate) struct AccessSet {
 
 impl AccessSet {
     pub(crate) fn first_key(&self) -> Bytes {
-        self.accesses.first().map(|access| access.key.clone()).unwrap_or_default()
+        self.accesses
+            .first()
+            .map(|access| access.key.clone())
+            .unwrap_or_default()
     }
 
     pub(crate) fn has_writes(&self) -> bool {
@@ -41,7 +44,9 @@ impl AccessSet {
     /// Returns the keys that were read.
     pub(crate) fn read_keys(&self) -> impl Iterator<Item = &Bytes> {
         let by_timestamp = self.accesses.iter().filter(|access| access.read.is_some());
-        by_timestamp.map(|access| &access.key).chain(self.inherited.iter().map(|(key, _)| key))
+        by_timestamp
+            .map(|access| &access.key)
+            .chain(self.inherited.iter().map(|(key, _)| key))
     }
 
     pub(crate) fn probes(&self) -> Probes {
@@ -58,7 +63,9 @@ impl AccessSet {
         check_limit(self.accesses.len(), TRANSACTION_KEYS_MAX, "keys")?;
         check_limit(self.inherited.len(), TRANSACTION_KEYS_MAX, "keys")?;
         check_limit(self.ranges.len(), SCANS_MAX, "scans")?;
-        self.accesses.iter().try_for_each(|access| check_key(&access.key))
+        self.accesses
+            .iter()
+            .try_for_each(|access| check_key(&access.key))
     }
 
     /// Checks that the transaction stays within its size limit when `added` bytes are added.
@@ -71,6 +78,14 @@ pub(crate) fn check_key(key: &[u8]) -> Result<(), Error> {
     check_limit(key.len(), KEY_BYTES_MAX, "bytes in a key")
 }
 
-pub(crate) const fn check_limit(amount: usize, max: usize, unit: &'static str) -> Result<(), Error> {
-    if amount > max { Err(Error::TooLarge { max, unit }) } else { Ok(()) }
+pub(crate) const fn check_limit(
+    amount: usize,
+    max: usize,
+    unit: &'static str,
+) -> Result<(), Error> {
+    if amount > max {
+        Err(Error::TooLarge { max, unit })
+    } else {
+        Ok(())
+    }
 }

@@ -1,7 +1,9 @@
 //! Backup and restore of a [`Table`]. A backup holds the value of every key at one timestamp, and no history, locks or outcomes.
 
 use bytes::Bytes;
-use quorate_partitions::backup::{Error, Header, Record, Records, RestoreTarget, Restored, Summary, Writer};
+use quorate_partitions::backup::{
+    Error, Header, Record, Records, RestoreTarget, Restored, Summary, Writer,
+};
 use quorate_partitions::{Key, KeyRange, Map, PartitionsAdmin, Span};
 use tokio::io::{AsyncRead, AsyncSeek, AsyncWrite};
 
@@ -35,7 +37,10 @@ impl Table {
     ///
     /// # Errors
     /// As for [`Summary::verify`] and [`restore_verified`](Self::restore_verified).
-    pub async fn restore(&self, mut backup: impl AsyncRead + AsyncSeek + Unpin) -> Result<Summary, Error> {
+    pub async fn restore(
+        &self,
+        mut backup: impl AsyncRead + AsyncSeek + Unpin,
+    ) -> Result<Summary, Error> {
         let summary = Summary::verify(&mut backup).await?;
         self.restore_verified(&summary, backup).await?;
         Ok(summary)
@@ -84,18 +89,31 @@ impl Table {
         to: impl AsyncWrite + Unpin,
     ) -> Result<Summary, Error> {
         let (header, _) = admin.begin_backup().await?;
-        let scope = HoldScope { range: KeyRange::all(), is_backup: true };
-        let hold = HistoryHold::acquire(self.coordinator(), scope).await.map_err(Error::failed)?;
+        let scope = HoldScope {
+            range: KeyRange::all(),
+            is_backup: true,
+        };
+        let hold = HistoryHold::acquire(self.coordinator(), scope)
+            .await
+            .map_err(Error::failed)?;
         let header = Header {
-            timestamp: Some(hold.timestamp().wall().0 << u16::BITS | u64::from(hold.timestamp().counter())),
+            timestamp: Some(
+                hold.timestamp().wall().0 << u16::BITS | u64::from(hold.timestamp().counter()),
+            ),
             ..header
         };
         let scan = hold.scan();
         if mutated("backup/history-not-held") {
             hold.release().await;
-            return self.write_rows(Writer::begin(to, header).await?, scan).await;
+            return self
+                .write_rows(Writer::begin(to, header).await?, scan)
+                .await;
         }
-        let written = async { self.write_rows(Writer::begin(to, header).await?, scan).await }.await;
+        let written = async {
+            self.write_rows(Writer::begin(to, header).await?, scan)
+                .await
+        }
+        .await;
         hold.release().await;
         written
     }
@@ -106,11 +124,23 @@ impl Table {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<Restored, Error> {
-        admin.restore_onto(&TableRestore { table: self, summary }, summary, backup).await
+        admin
+            .restore_onto(
+                &TableRestore {
+                    table: self,
+                    summary,
+                },
+                summary,
+                backup,
+            )
+            .await
     }
 
     fn admin(&self) -> Result<PartitionsAdmin, Error> {
-        self.coordinator().route().admin().ok_or_else(|| Error::failed("this table has no admin client"))
+        self.coordinator()
+            .route()
+            .admin()
+            .ok_or_else(|| Error::failed("this table has no admin client"))
     }
 
     async fn write_rows(
@@ -143,17 +173,23 @@ impl Table {
 
     /// Returns spans that cover every key exactly once, by the route's map.
     fn known_spans(&self) -> Vec<Span> {
-        let (route, mut spans, mut next) = (self.coordinator().route(), Vec::new(), Some(Key::default()));
+        let (route, mut spans, mut next) =
+            (self.coordinator().route(), Vec::new(), Some(Key::default()));
         while let Some(start) = next.take() {
             match route.span_of(start.as_ref()) {
                 Some(Span::Slot { count, .. }) => {
-                    return (0..count).map(|index| Span::Slot { index, count }).collect();
+                    return (0..count)
+                        .map(|index| Span::Slot { index, count })
+                        .collect();
                 }
                 span => {
                     next = span
                         .and_then(|span| span.range()?.end.clone())
                         .filter(|_| spans.len() + 1 < Map::PARTITIONS_MAX);
-                    spans.push(Span::Range(KeyRange { start, end: next.clone() }));
+                    spans.push(Span::Range(KeyRange {
+                        start,
+                        end: next.clone(),
+                    }));
                 }
             }
         }
@@ -176,24 +212,35 @@ impl RestoreTarget for TableRestore<'_> {
         let load = self.table.bulk_load(id);
         retry(|| load.begin(timestamp)).await.map_err(refusal)?;
         let is_finished = retry(|| self.table.coordinator().is_load_finished(id)).await;
-        Ok(if is_finished.map_err(Error::after_failed_step)? { Restored::Earlier } else { Restored::Now })
+        Ok(if is_finished.map_err(Error::after_failed_step)? {
+            Restored::Earlier
+        } else {
+            Restored::Now
+        })
     }
 
-    async fn load(&self, mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>) -> Result<u64, Error> {
+    async fn load(
+        &self,
+        mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>,
+    ) -> Result<u64, Error> {
         let load = self.table.bulk_load(self.summary.id());
         let (mut batch, mut bytes, mut count, mut is_last) = (Vec::new(), 0, 0, false);
         while !is_last {
             match records.next().await? {
                 Some(Record::Rows(rows)) => {
-                    bytes +=
-                        rows.iter().map(|(key, value)| ROW_BYTES + key.0.len() + value.len()).sum::<usize>();
+                    bytes += rows
+                        .iter()
+                        .map(|(key, value)| ROW_BYTES + key.0.len() + value.len())
+                        .sum::<usize>();
                     count += rows.len() as u64;
                     batch.extend(rows);
                 }
                 record => is_last = record.is_none(),
             }
             if bytes >= BATCH_BYTES || is_last {
-                retry(|| load.write(batch.clone())).await.map_err(Error::after_failed_step)?;
+                retry(|| load.write(batch.clone()))
+                    .await
+                    .map_err(Error::after_failed_step)?;
                 (batch, bytes) = (Vec::new(), 0);
             }
         }
@@ -220,7 +267,10 @@ fn refusal(error: crate::Error) -> Error {
 
 /// Returns true if a later attempt may succeed.
 const fn may_pass(error: &crate::Error) -> bool {
-    matches!(error, crate::Error::Unavailable { .. } | crate::Error::Conflict)
+    matches!(
+        error,
+        crate::Error::Unavailable { .. } | crate::Error::Conflict
+    )
 }
 
 /// Runs `step` until it succeeds, fails permanently, or has had all its attempts.
@@ -238,7 +288,8 @@ async fn retry<T, F: Future<Output = Result<T, crate::Error>>>(
 
 /// Returns the timestamp at which a table's backup is consistent.
 pub(crate) fn timestamp_of(summary: &Summary) -> Result<HybridTime, Error> {
-    let bits =
-        summary.timestamp.ok_or_else(|| Error::failed("the backup holds plain partitions, not a table"))?;
+    let bits = summary
+        .timestamp
+        .ok_or_else(|| Error::failed("the backup holds plain partitions, not a table"))?;
     Ok(HybridTime::from_parts(bits >> u16::BITS, bits as u16))
 }

@@ -44,13 +44,19 @@ impl BulkLoad {
     /// # Errors
     /// [`Error::TooLarge`] for an entry that no transaction could write; [`Error::Refused`] if the load has not begun; [`Error::Full`];
     /// [`Error::Unavailable`]. Some of the entries may have been written.
-    pub async fn write(&self, entries: impl IntoIterator<Item = (Key, Bytes)>) -> Result<(), Error> {
+    pub async fn write(
+        &self,
+        entries: impl IntoIterator<Item = (Key, Bytes)>,
+    ) -> Result<(), Error> {
         let checked = |(Key(key), value): (Key, Bytes)| {
             check_key(&key)?;
             check_limit(key.len() + value.len(), TRANSACTION_BYTES_MAX, "bytes")?;
             Ok((key, value))
         };
-        let entries = entries.into_iter().map(checked).collect::<Result<_, Error>>()?;
+        let entries = entries
+            .into_iter()
+            .map(checked)
+            .collect::<Result<_, Error>>()?;
         self.coordinator.write_load(self.id, entries).await
     }
 
@@ -59,7 +65,9 @@ impl BulkLoad {
     /// # Errors
     /// [`Error::Refused`] if the load has not begun; [`Error::Unavailable`] if a partition does not respond. Repeat the call then.
     pub async fn finish(&self) -> Result<(), Error> {
-        self.coordinator.step_load(self.id, LoadAction::Finish).await
+        self.coordinator
+            .step_load(self.id, LoadAction::Finish)
+            .await
     }
 
     /// Removes the loaded entries, and makes all partitions serve again.
@@ -73,6 +81,8 @@ impl BulkLoad {
 
 impl fmt::Debug for BulkLoad {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BulkLoad").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("BulkLoad")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
     }
 }

@@ -45,7 +45,12 @@ options! {
 
 impl TableConfig {
     fn fits(&self) -> Result<(), OptionError> {
-        let Self { request_deadline, lock_timeout, outcome_retention, .. } = self;
+        let Self {
+            request_deadline,
+            lock_timeout,
+            outcome_retention,
+            ..
+        } = self;
         if lock_timeout >= request_deadline {
             let problem = format!(
                 "is {lock_timeout:?}; it must be below request_deadline, or requests time out before a lock does"

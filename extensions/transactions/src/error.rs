@@ -91,8 +91,9 @@ pub enum Error {
 
 impl Explain for Error {
     fn explain(&self) -> Explanation {
-        let no_effect =
-            |cause: &str, remedy: &str| Explanation::new(cause).with_no_effect().with_remedy(remedy);
+        let no_effect = |cause: &str, remedy: &str| {
+            Explanation::new(cause).with_no_effect().with_remedy(remedy)
+        };
         match self {
             Self::Conflict => no_effect("other transactions kept changing or locking its keys", "try again"),
             Self::Unavailable { reason } => {
@@ -156,7 +157,9 @@ impl Error {
     }
 
     pub(crate) fn unavailable(reason: impl fmt::Display) -> Self {
-        Self::Unavailable { reason: reason.to_string() }
+        Self::Unavailable {
+            reason: reason.to_string(),
+        }
     }
 
     pub(crate) fn no_map() -> Self {
@@ -177,7 +180,9 @@ impl Error {
                 &format!("a partition has {HOLDS_MAX} history holds; release a hold first")
             }
             Refusal::NotEmpty => "the table is not empty; load into an empty table",
-            Refusal::OtherLoad => "another bulk load is in progress; finish or abort that load first",
+            Refusal::OtherLoad => {
+                "another bulk load is in progress; finish or abort that load first"
+            }
             Refusal::NoSuchLoad => {
                 "the bulk load has not begun, or was aborted; begin it, and write all entries again"
             }
@@ -188,13 +193,17 @@ impl Error {
                 "a partition was split, or another caller has begun the load again, while the keys were counted"
             }
         };
-        Self::Refused { reason: reason.to_owned() }
+        Self::Refused {
+            reason: reason.to_owned(),
+        }
     }
 
     /// Returns the error for a response whose type does not match the request.
     pub(crate) fn unexpected() -> Self {
         Self::Refused {
-            reason: "a partition's answer does not fit the request; run the same version on all hosts".into(),
+            reason:
+                "a partition's answer does not fit the request; run the same version on all hosts"
+                    .into(),
         }
     }
 
@@ -206,7 +215,10 @@ impl Error {
     }
 
     pub(crate) fn of_result(problem: impl fmt::Display) -> Self {
-        Self::Encoding { what: "the transaction's result".into(), problem: problem.to_string() }
+        Self::Encoding {
+            what: "the transaction's result".into(),
+            problem: problem.to_string(),
+        }
     }
 
     /// Converts a routing error. Drops the fact that the outcome is unknown, so use it only for requests that are harmless either way.
@@ -214,8 +226,12 @@ impl Error {
         use quorate_partitions::Error as Cause;
         match error {
             Cause::Stopped => Self::Stopped,
-            Cause::Refused { reason } => Self::Refused { reason: RouteRefusal { reason: &reason }.to_text() },
-            Cause::Unavailable { reason } | Cause::OutcomeUnknown { reason } => Self::Unavailable { reason },
+            Cause::Refused { reason } => Self::Refused {
+                reason: RouteRefusal { reason: &reason }.to_text(),
+            },
+            Cause::Unavailable { reason } | Cause::OutcomeUnknown { reason } => {
+                Self::Unavailable { reason }
+            }
             _ => Self::unavailable("the partition was split"),
         }
     }

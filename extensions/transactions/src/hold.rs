@@ -31,10 +31,16 @@ pub struct HistoryHold {
 
 impl HistoryHold {
     /// Holds the range of `scope` at a current timestamp.
-    pub(crate) async fn acquire(coordinator: &Arc<Coordinator>, scope: HoldScope) -> Result<Self, Error> {
+    pub(crate) async fn acquire(
+        coordinator: &Arc<Coordinator>,
+        scope: HoldScope,
+    ) -> Result<Self, Error> {
         let (deadline, range) = (coordinator.deadline(), &scope.range);
         let try_acquire = || async {
-            let (timestamp, id) = (coordinator.timestamp_of(range, deadline).await?, coordinator.roll());
+            let (timestamp, id) = (
+                coordinator.timestamp_of(range, deadline).await?,
+                coordinator.roll(),
+            );
             let (keep, dropped) = oneshot::channel();
             let task = coordinator.runtime().spawn(coordinator.clone().keep_hold(
                 id,
@@ -42,8 +48,17 @@ impl HistoryHold {
                 scope.clone(),
                 dropped,
             ));
-            let hold = Self { coordinator: coordinator.clone(), timestamp, range: range.clone(), keep, task };
-            match coordinator.renew_hold(id, timestamp, &scope, deadline).await {
+            let hold = Self {
+                coordinator: coordinator.clone(),
+                timestamp,
+                range: range.clone(),
+                keep,
+                task,
+            };
+            match coordinator
+                .renew_hold(id, timestamp, &scope, deadline)
+                .await
+            {
                 // A partition collected the timestamp before the hold arrived. The retry chooses a newer timestamp.
                 Err(Error::Collected { .. }) => {
                     hold.release().await;

@@ -13,7 +13,9 @@ impl<'a> RouteRefusal<'a> {
 
     /// Returns `None` for a refusal by the table itself.
     pub(crate) fn from_text(text: &'a str) -> Option<Self> {
-        Some(Self { reason: text.strip_suffix(Self::OUTCOME)? })
+        Some(Self {
+            reason: text.strip_suffix(Self::OUTCOME)?,
+        })
     }
 
     pub(crate) fn to_text(self) -> String {
@@ -27,10 +29,15 @@ mod tests {
 
     #[test]
     fn route_refusal_round_trips_through_released_text() {
-        let refusal = RouteRefusal { reason: "the key is too long" };
+        let refusal = RouteRefusal {
+            reason: "the key is too long",
+        };
         let text = "the key is too long; it did not happen";
         assert_eq!(refusal.to_text(), text);
         assert_eq!(RouteRefusal::from_text(text), Some(refusal));
-        assert_eq!(RouteRefusal::from_text("the table is not empty; load into an empty table"), None);
+        assert_eq!(
+            RouteRefusal::from_text("the table is not empty; load into an empty table"),
+            None
+        );
     }
 }

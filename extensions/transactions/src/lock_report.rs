@@ -37,20 +37,34 @@ impl LockInfo {
     pub(crate) fn held_key(&self) -> HeldKey {
         HeldKey {
             key: self.key.0.clone(),
-            holder: Attempt { name: self.holder.clone(), number: self.attempt },
+            holder: Attempt {
+                name: self.holder.clone(),
+                number: self.attempt,
+            },
         }
     }
 }
 
 impl fmt::Display for LockInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { key, key_count, holder, primary, age, .. } = self;
+        let Self {
+            key,
+            key_count,
+            holder,
+            primary,
+            age,
+            ..
+        } = self;
         match key_count {
             0 => write!(f, "a range in the partition of {key}")?,
             1 => write!(f, "{key}")?,
             _ => write!(f, "{key} and {} more", key_count - 1)?,
         }
-        write!(f, ", locked for {} s by transaction {holder} with primary {primary}", age.as_secs())
+        write!(
+            f,
+            ", locked for {} s by transaction {holder} with primary {primary}",
+            age.as_secs()
+        )
     }
 }
 
@@ -128,9 +142,22 @@ pub struct LockPlan {
 
 impl fmt::Display for LockPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for PlannedLock { lock, decision, may_lose_atomicity } in &self.locks {
-            let risk = if *may_lose_atomicity { "; MAY LOSE ATOMICITY" } else { "" };
-            let delay = if lock.is_stale { " once its partition has a quorum" } else { "" };
+        for PlannedLock {
+            lock,
+            decision,
+            may_lose_atomicity,
+        } in &self.locks
+        {
+            let risk = if *may_lose_atomicity {
+                "; MAY LOSE ATOMICITY"
+            } else {
+                ""
+            };
+            let delay = if lock.is_stale {
+                " once its partition has a quorum"
+            } else {
+                ""
+            };
             writeln!(f, "{lock}: {decision}{delay}{risk}")?;
         }
         if let Some(partitions) = describe(&self.stale) {
@@ -160,16 +187,31 @@ impl fmt::Display for LockPlan {
             )?;
         }
         if self.is_truncated {
-            writeln!(f, "the table has more locks; plan again after the resolution")?;
+            writeln!(
+                f,
+                "the table has more locks; plan again after the resolution"
+            )?;
         }
-        let at_risk = self.locks.iter().filter(|planned| planned.may_lose_atomicity).count();
-        write!(f, "locks to resolve: {}; may lose atomicity: {at_risk}", self.locks.len())
+        let at_risk = self
+            .locks
+            .iter()
+            .filter(|planned| planned.may_lose_atomicity)
+            .count();
+        write!(
+            f,
+            "locks to resolve: {}; may lose atomicity: {at_risk}",
+            self.locks.len()
+        )
     }
 }
 
 /// Names the first of `spans` and counts the others. Returns `None` if `spans` is empty.
 fn describe(spans: &[Span]) -> Option<String> {
     let (first, others) = spans.split_first()?;
-    let others = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    let others = if others.is_empty() {
+        String::new()
+    } else {
+        format!(" and {} more", others.len())
+    };
     Some(format!("partition {first}{others}"))
 }

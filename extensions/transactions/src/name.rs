@@ -27,7 +27,13 @@ pub struct TransactionName {
 
 impl fmt::Display for TransactionName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{:016x}@{}", self.created_at, self.nonce, self.primary.escape_ascii())
+        write!(
+            f,
+            "{}/{:016x}@{}",
+            self.created_at,
+            self.nonce,
+            self.primary.escape_ascii()
+        )
     }
 }
 
@@ -55,7 +61,9 @@ impl FromStr for TransactionName {
             })
         };
         // A text that prints differently, such as a truncated nonce, would silently be another name.
-        parse().filter(|name| name.to_string() == text).ok_or(ParseNameError)
+        parse()
+            .filter(|name| name.to_string() == text)
+            .ok_or(ParseNameError)
     }
 }
 
@@ -99,7 +107,11 @@ mod tests {
     fn random_name(random: &mut Prng) -> TransactionName {
         let created_at = HybridTime::from_parts(random.roll() >> 16, random.roll() as u16);
         let primary: Vec<u8> = (0..random.below(12)).map(|_| random.roll() as u8).collect();
-        TransactionName { created_at, nonce: random.roll() >> random.below(64), primary: primary.into() }
+        TransactionName {
+            created_at,
+            nonce: random.roll() >> random.below(64),
+            primary: primary.into(),
+        }
     }
 
     #[test]
@@ -121,12 +133,24 @@ mod tests {
             match random.below(3) {
                 0 => _ = text.remove(at),
                 1 => text.truncate(at),
-                _ => text.insert(at, ['\\', 'x', '0', '+', '/', '@', 'é'][random.below(7) as usize]),
+                _ => text.insert(
+                    at,
+                    ['\\', 'x', '0', '+', '/', '@', 'é'][random.below(7) as usize],
+                ),
             }
             assert_ne!(text.into_iter().collect::<String>().parse(), Ok(name));
         }
-        for text in ["", "1+0/1@a", "281474976710656+0/0000000000000001@a", "1+0/0000000000000001@\\x4"] {
-            assert_eq!(text.parse::<TransactionName>(), Err(ParseNameError), "{text}");
+        for text in [
+            "",
+            "1+0/1@a",
+            "281474976710656+0/0000000000000001@a",
+            "1+0/0000000000000001@\\x4",
+        ] {
+            assert_eq!(
+                text.parse::<TransactionName>(),
+                Err(ParseNameError),
+                "{text}"
+            );
         }
     }
 }

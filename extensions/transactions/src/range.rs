@@ -22,7 +22,10 @@ pub(crate) struct RangePart {
 impl RangePart {
     /// Returns the part for a non-empty range within one range partition.
     pub(crate) fn of_range(range: KeyRange) -> Self {
-        Self { keys: smallvec![range.start.0.clone(), highest_key(&range)], range }
+        Self {
+            keys: smallvec![range.start.0.clone(), highest_key(&range)],
+            range,
+        }
     }
 
     pub(crate) fn is_slot(&self) -> bool {
@@ -48,7 +51,11 @@ pub(crate) fn successor(key: &[u8]) -> Bytes {
 
 /// Returns the highest key of at most [`KEY_BYTES_MAX`] bytes below the end of `range`.
 fn highest_key(range: &KeyRange) -> Bytes {
-    let mut key = range.end.as_ref().map(|end| end.0.to_vec()).unwrap_or_default();
+    let mut key = range
+        .end
+        .as_ref()
+        .map(|end| end.0.to_vec())
+        .unwrap_or_default();
     match key.pop() {
         Some(0) => return key.into(),
         Some(last) => key.push(last - 1),
@@ -61,9 +68,16 @@ fn highest_key(range: &KeyRange) -> Bytes {
 /// Returns a range with the same keys as `range`, whose bounds have at most 1 byte more than a key.
 pub(crate) fn shorten_bounds(range: KeyRange) -> KeyRange {
     let shorten = |bound: Key| {
-        if bound.0.len() > KEY_BYTES_MAX { Key(successor(&bound.0[..KEY_BYTES_MAX])) } else { bound }
+        if bound.0.len() > KEY_BYTES_MAX {
+            Key(successor(&bound.0[..KEY_BYTES_MAX]))
+        } else {
+            bound
+        }
     };
-    KeyRange { start: shorten(range.start), end: range.end.map(shorten) }
+    KeyRange {
+        start: shorten(range.start),
+        end: range.end.map(shorten),
+    }
 }
 
 /// A cache with a key of each hash partition.
@@ -107,7 +121,11 @@ pub(crate) struct Cursor {
 impl Cursor {
     pub(crate) fn new(range: KeyRange) -> Self {
         let range = shorten_bounds(range);
-        Self { next: Some(range.start.clone()), range, slot: 0 }
+        Self {
+            next: Some(range.start.clone()),
+            range,
+            slot: 0,
+        }
     }
 
     /// Returns the lowest unvisited key of the current partition, or `None` at the end.
@@ -122,7 +140,10 @@ impl Cursor {
 
     /// Returns the unvisited keys of the current partition, or `None` at the end. `span` is the partition of [`position`](Self::position).
     pub(crate) fn part(&mut self, span: &Span, slot_keys: &SlotKeys) -> Option<RangePart> {
-        let mut range = KeyRange { start: self.position()?.clone(), end: self.range.end.clone() };
+        let mut range = KeyRange {
+            start: self.position()?.clone(),
+            end: self.range.end.clone(),
+        };
         match span {
             Span::Range(partition) => {
                 range.end = range.end.into_iter().chain(partition.end.clone()).min();
@@ -133,8 +154,14 @@ impl Cursor {
                     (range.start, self.slot) = (self.range.start.clone(), self.slot + 1);
                     self.next = Some(range.start.clone());
                 }
-                let slot = (self.slot < *count).then_some(Span::Slot { index: self.slot, count: *count })?;
-                Some(RangePart { range, keys: smallvec![slot_keys.key_in(&slot)] })
+                let slot = (self.slot < *count).then_some(Span::Slot {
+                    index: self.slot,
+                    count: *count,
+                })?;
+                Some(RangePart {
+                    range,
+                    keys: smallvec![slot_keys.key_in(&slot)],
+                })
             }
         }
     }
@@ -160,7 +187,8 @@ mod tests {
 
     /// Returns a key whose length is near 0 or near `bytes_max`, with few distinct bytes.
     fn edge_key(random: &mut Random, bytes_max: usize) -> Key {
-        let mut key = vec![*random.pick(&[0, 0xff]).unwrap(); (bytes_max - 3) * random.below(2) as usize];
+        let mut key =
+            vec![*random.pick(&[0, 0xff]).unwrap(); (bytes_max - 3) * random.below(2) as usize];
         key.extend((0..random.below(4)).map(|_| *random.pick(&[0, 1, 0xfe, 0xff]).unwrap()));
         key.into()
     }
@@ -170,8 +198,14 @@ mod tests {
         let mut random = Random::new(1);
         for _ in 0..20_000 {
             let [start, end] = [(); 2].map(|()| edge_key(&mut random, KEY_BYTES_MAX + 2));
-            let range = KeyRange { start, end: (!random.one_in(5)).then_some(end) };
-            let (short, Key(key)) = (shorten_bounds(range.clone()), edge_key(&mut random, KEY_BYTES_MAX));
+            let range = KeyRange {
+                start,
+                end: (!random.one_in(5)).then_some(end),
+            };
+            let (short, Key(key)) = (
+                shorten_bounds(range.clone()),
+                edge_key(&mut random, KEY_BYTES_MAX),
+            );
             let is_enclosed = !short.is_empty() && {
                 let keys = RangePart::of_range(short).keys;
                 keys[0] <= key && key <= keys[1]

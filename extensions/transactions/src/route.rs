@@ -62,18 +62,27 @@ pub(crate) trait Route: Send + Sync + 'static {
 /// A host that queues the transactions of a remote table.
 pub(crate) trait TurnHost: Send + Sync {
     /// Sends `request` at most once, and waits for the response until `deadline`.
-    fn request(&self, request: TurnRequest, deadline: Time) -> BoxFuture<'_, Result<TurnResponse, Error>>;
+    fn request(
+        &self,
+        request: TurnRequest,
+        deadline: Time,
+    ) -> BoxFuture<'_, Result<TurnResponse, Error>>;
 }
 
 /// Returns the keys of the partition of `key`. The halves of a split count as 2 partitions from its start.
 pub(crate) fn span_in(map: &Map, key: &[u8]) -> Option<Span> {
     let partition = map.partition_of(key)?;
-    let (Some(split), Span::Range(KeyRange { start, end })) = (&partition.split, partition.span.clone())
+    let (Some(split), Span::Range(KeyRange { start, end })) =
+        (&partition.split, partition.span.clone())
     else {
         return Some(partition.span.clone());
     };
     let at = split.at.clone();
-    Some(Span::Range(if key < at.as_ref() { KeyRange::new(start, at) } else { KeyRange { start: at, end } }))
+    Some(Span::Range(if key < at.as_ref() {
+        KeyRange::new(start, at)
+    } else {
+        KeyRange { start: at, end }
+    }))
 }
 
 /// The production [`Route`], through [`Partitions`].
@@ -84,7 +93,10 @@ pub(crate) struct Router {
 
 impl Router {
     pub(crate) fn new(partitions: Partitions<Tablet>) -> Self {
-        Self { partitions, slot_keys: SlotKeys::default() }
+        Self {
+            partitions,
+            slot_keys: SlotKeys::default(),
+        }
     }
 }
 
@@ -93,7 +105,10 @@ impl Route for Router {
         if mutated("route/split-ignored") {
             return self.partitions.map().group_of(key);
         }
-        self.partitions.map().partition_of(key).map(|partition| partition.group_after_split(key))
+        self.partitions
+            .map()
+            .partition_of(key)
+            .map(|partition| partition.group_after_split(key))
     }
 
     fn span_of(&self, key: &[u8]) -> Option<Span> {
@@ -101,7 +116,11 @@ impl Route for Router {
     }
 
     fn led(&self) -> Vec<Bytes> {
-        self.partitions.led().iter().map(|span| self.slot_keys.key_in(span)).collect()
+        self.partitions
+            .led()
+            .iter()
+            .map(|span| self.slot_keys.key_in(span))
+            .collect()
     }
 
     fn hosted(&self) -> Option<(NodeId, Vec<Bytes>)> {
@@ -112,7 +131,11 @@ impl Route for Router {
         };
         Some((
             host,
-            map.partitions().iter().filter(is_here).map(|it| self.slot_keys.key_in(&it.span)).collect(),
+            map.partitions()
+                .iter()
+                .filter(is_here)
+                .map(|it| self.slot_keys.key_in(&it.span))
+                .collect(),
         ))
     }
 

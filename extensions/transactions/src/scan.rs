@@ -21,7 +21,10 @@ pub struct Entry {
 
 impl Entry {
     pub(crate) const fn new(key: Bytes, value: Bytes) -> Self {
-        Self { key: Key(key), value }
+        Self {
+            key: Key(key),
+            value,
+        }
     }
 
     /// Returns the key.
@@ -53,8 +56,16 @@ pub struct Scan {
 }
 
 impl Scan {
-    pub(crate) fn new(coordinator: Arc<Coordinator>, timestamp: HybridTime, range: KeyRange) -> Self {
-        Self { coordinator, timestamp, cursor: Cursor::new(range) }
+    pub(crate) fn new(
+        coordinator: Arc<Coordinator>,
+        timestamp: HybridTime,
+        range: KeyRange,
+    ) -> Self {
+        Self {
+            coordinator,
+            timestamp,
+            cursor: Cursor::new(range),
+        }
     }
 
     /// Returns the timestamp of the scan.
@@ -70,10 +81,21 @@ impl Scan {
     /// [`Error::Unavailable`] if a partition does not respond. [`Error::Collected`] if the scan has outlasted the history: use
     /// [`Table::hold`](crate::Table::hold) for a long scan.
     pub async fn next_page(&mut self) -> Result<Option<Vec<Entry>>, Error> {
-        let Self { coordinator, timestamp, cursor } = self;
-        while let Some(page) = coordinator.scan_page(*timestamp, cursor, coordinator.deadline()).await? {
+        let Self {
+            coordinator,
+            timestamp,
+            cursor,
+        } = self;
+        while let Some(page) = coordinator
+            .scan_page(*timestamp, cursor, coordinator.deadline())
+            .await?
+        {
             if !page.is_empty() {
-                return Ok(Some(page.into_iter().map(|(key, value)| Entry::new(key, value)).collect()));
+                return Ok(Some(
+                    page.into_iter()
+                        .map(|(key, value)| Entry::new(key, value))
+                        .collect(),
+                ));
             }
         }
         Ok(None)

@@ -52,7 +52,10 @@ impl Table {
     ///
     /// # Errors
     /// [`StartError::NoRuntime`] outside a tokio runtime; [`StartError::Options`] for invalid options.
-    pub fn with_config(partitions: Partitions<Tablet>, config: TableConfig) -> Result<Self, StartError> {
+    pub fn with_config(
+        partitions: Partitions<Tablet>,
+        config: TableConfig,
+    ) -> Result<Self, StartError> {
         let clock = partitions.clock();
         Self::start(Box::new(Router::new(partitions)), clock, config)
     }
@@ -64,16 +67,27 @@ impl Table {
     ) -> Result<Self, StartError> {
         config.check()?;
         let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-        let problem =
-            "cannot be drawn: the system gives no random numbers; allow this process the call getrandom";
+        let problem = "cannot be drawn: the system gives no random numbers; allow this process the call getrandom";
         let seed = config.seed.map_or_else(getrandom::u64, Ok);
-        let seed = seed.map_err(|_| StartError::Options { field: "seed", problem })?;
-        let coordinator = Arc::new(Coordinator::new(route, clock, config, seed, runtime.clone()));
+        let seed = seed.map_err(|_| StartError::Options {
+            field: "seed",
+            problem,
+        })?;
+        let coordinator = Arc::new(Coordinator::new(
+            route,
+            clock,
+            config,
+            seed,
+            runtime.clone(),
+        ));
         let mut tasks = JoinSet::new();
         tasks.spawn_on(coordinator.clone().run_flush_task(), &runtime);
         tasks.spawn_on(coordinator.clone().sweep(), &runtime);
         tasks.spawn_on(coordinator.clone().serve_queues(), &runtime);
-        Ok(Self { coordinator, _tasks: Arc::new(tasks) })
+        Ok(Self {
+            coordinator,
+            _tasks: Arc::new(tasks),
+        })
     }
 
     pub(crate) const fn coordinator(&self) -> &Arc<Coordinator> {
@@ -125,7 +139,8 @@ impl Table {
     /// Returns a new name for [`transact_as`](Self::transact_as). The partition of the key `primary` decides the outcome. Pass a key that
     /// the transaction uses; any other key may involve an additional partition.
     pub fn name(&self, primary: impl AsRef<[u8]>) -> TransactionName {
-        self.coordinator.name(Bytes::copy_from_slice(primary.as_ref()))
+        self.coordinator
+            .name(Bytes::copy_from_slice(primary.as_ref()))
     }
 
     /// Returns the result of the transaction that has committed under `name`. `None` is final: the call withdraws the name, so nothing can
@@ -135,7 +150,11 @@ impl Table {
     /// [`Error::OutcomeUnknown`] if the primary partition does not respond; [`Error::Forgotten`] if the name has expired.
     pub async fn outcome<T: Payload>(&self, name: &TransactionName) -> Result<Option<T>, Error> {
         self.validate_name(name).await?;
-        self.coordinator.withdraw(name, self.coordinator.deadline()).await?.map(decode_result).transpose()
+        self.coordinator
+            .withdraw(name, self.coordinator.deadline())
+            .await?
+            .map(decode_result)
+            .transpose()
     }
 
     /// Reads a consistent snapshot of `keys`. The snapshot includes every commit to them that was acknowledged before this call, on any
@@ -143,8 +162,13 @@ impl Table {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if a partition does not respond.
-    pub async fn read(&self, keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<View, Error> {
-        self.coordinator.read(&checked_keys(keys)?, self.coordinator.deadline()).await
+    pub async fn read(
+        &self,
+        keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
+    ) -> Result<View, Error> {
+        self.coordinator
+            .read(&checked_keys(keys)?, self.coordinator.deadline())
+            .await
     }
 
     /// Reads `keys` at `timestamp`. The result is the same on every host and at any time.
@@ -159,7 +183,9 @@ impl Table {
         timestamp: HybridTime,
         keys: impl IntoIterator<Item = impl AsRef<[u8]>>,
     ) -> Result<View, Error> {
-        self.coordinator.read_at(timestamp, &checked_keys(keys)?, self.coordinator.deadline()).await
+        self.coordinator
+            .read_at(timestamp, &checked_keys(keys)?, self.coordinator.deadline())
+            .await
     }
 
     /// Starts a scan of `range` at a timestamp that includes every commit in the range that was acknowledged before this call, on any host.
@@ -169,7 +195,10 @@ impl Table {
     /// # Errors
     /// [`Error::Unavailable`] if a partition of the range does not respond.
     pub async fn scan(&self, range: KeyRange) -> Result<Scan, Error> {
-        let timestamp = self.coordinator.timestamp_of(&range, self.coordinator.deadline()).await?;
+        let timestamp = self
+            .coordinator
+            .timestamp_of(&range, self.coordinator.deadline())
+            .await?;
         Ok(self.scan_at(timestamp, range))
     }
 
@@ -183,8 +212,14 @@ impl Table {
     /// # Errors
     /// As [`scan`](Self::scan); [`Error::Refused`] if a partition already has 16 holds, or a host runs an older version.
     pub async fn hold(&self, range: KeyRange) -> Result<HistoryHold, Error> {
-        HistoryHold::acquire(&self.coordinator, HoldScope { range: shorten_bounds(range), is_backup: false })
-            .await
+        HistoryHold::acquire(
+            &self.coordinator,
+            HoldScope {
+                range: shorten_bounds(range),
+                is_backup: false,
+            },
+        )
+        .await
     }
 
     /// Returns the handle of the bulk load `id`. The ID must identify the loaded data, because a partition that has finished a load
@@ -198,7 +233,11 @@ impl Table {
     /// # Errors
     /// [`Error::Unavailable`] if no replica responds.
     pub async fn tablet_status(&self, span: &Span) -> Result<TabletStatus, Error> {
-        Ok(self.coordinator.usage(self.coordinator.key_in(span), self.coordinator.deadline()).await?.status)
+        Ok(self
+            .coordinator
+            .usage(self.coordinator.key_in(span), self.coordinator.deadline())
+            .await?
+            .status)
     }
 
     /// Lists the oldest locks of the table. A partition without a quorum lists its locks from a surviving replica.
@@ -243,7 +282,9 @@ impl Table {
     /// function waits for that timestamp.
     async fn validate_name(&self, name: &TransactionName) -> Result<(), Error> {
         check_key(&name.primary)?;
-        self.coordinator.wait_for(name.created_at, self.coordinator.deadline()).await
+        self.coordinator
+            .wait_for(name.created_at, self.coordinator.deadline())
+            .await
     }
 
     /// Runs `work` and retries it. Clones the closure for each run: with `AsyncFnMut` the compiler cannot prove that a caller's future is `Send`.
@@ -264,15 +305,20 @@ impl Table {
                 Ok(Some(commit)) => decode_result(commit).map(Ok),
                 Ok(None) => {
                     let (inheritance, freshness) = (turns.inheritance(), turns.freshness(tries));
-                    let mut transaction =
-                        Transaction::new(coordinator.clone(), inheritance, freshness, deadline_of_run);
+                    let mut transaction = Transaction::new(
+                        coordinator.clone(),
+                        inheritance,
+                        freshness,
+                        deadline_of_run,
+                    );
                     let started = coordinator.monotonic();
                     let result = work.clone()(&mut transaction).await;
                     turns.record_run_time(coordinator.monotonic().since(started));
                     let (access_set, failure) = transaction.into_access_set();
                     probes = access_set.probes();
                     let result = failure.map_or(Ok(result), Err);
-                    self.commit_or_validate(name, access_set, result, &mut turns, deadline_of_run).await
+                    self.commit_or_validate(name, access_set, result, &mut turns, deadline_of_run)
+                        .await
                 }
                 Err(error) => Err(error),
             };
@@ -284,10 +330,13 @@ impl Table {
             };
             earlier_error = Some(error.clone());
             if error == Error::Conflict {
-                Box::pin(coordinator.after_conflict(&mut turns, &probes, &mut tries, deadline)).await?;
+                Box::pin(coordinator.after_conflict(&mut turns, &probes, &mut tries, deadline))
+                    .await?;
             } else {
                 turns.release();
-                coordinator.before_retry(error, &mut tries, deadline).await?;
+                coordinator
+                    .before_retry(error, &mut tries, deadline)
+                    .await?;
             }
         }
     }
@@ -348,8 +397,14 @@ impl Table {
         }
         self.coordinator.check_queues(turns, &access_set.accesses)?;
         let primary = || turns.first_key().unwrap_or_else(|| access_set.first_key());
-        let name = given.cloned().unwrap_or_else(|| self.coordinator.name(primary()));
-        match self.coordinator.commit(name, access_set, encoded_result.clone(), turns, deadline).await {
+        let name = given
+            .cloned()
+            .unwrap_or_else(|| self.coordinator.name(primary()));
+        match self
+            .coordinator
+            .commit(name, access_set, encoded_result.clone(), turns, deadline)
+            .await
+        {
             Ok(commit) if commit.encoded_result == encoded_result => Ok(result),
             Ok(commit) => decode_result(commit),
             // This host's clock was behind. The response has advanced the clock, and the retry gets a new name.
@@ -371,7 +426,9 @@ impl Table {
 /// Encodes the result for the primary's commit record, and checks the size limit.
 fn encode_result(result: &impl Payload, access_set: &AccessSet) -> Result<Bytes, Error> {
     let mut encoded_result = BytesMut::new();
-    result.encode(&mut encoded_result).map_err(Error::of_result)?;
+    result
+        .encode(&mut encoded_result)
+        .map_err(Error::of_result)?;
     access_set.check_size_with(encoded_result.len())?;
     Ok(encoded_result.into())
 }
@@ -387,6 +444,8 @@ fn checked_keys(keys: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Vec<
 
 impl fmt::Debug for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Table").field("now", &self.now()).finish_non_exhaustive()
+        f.debug_struct("Table")
+            .field("now", &self.now())
+            .finish_non_exhaustive()
     }
 }

@@ -88,7 +88,9 @@ impl Transaction {
     /// # Errors
     /// [`Error::TooLarge`] or [`Error::Encoding`]; the transaction does not commit then.
     pub fn put(&mut self, key: impl AsRef<[u8]>, value: impl Payload) -> Result<(), Error> {
-        let value = value.into_bytes().map_err(|problem| Error::of_key(key.as_ref(), problem));
+        let value = value
+            .into_bytes()
+            .map_err(|problem| Error::of_key(key.as_ref(), problem));
         let written = value.and_then(|value| self.write(key.as_ref(), Some(value)));
         self.record_failure(written)
     }
@@ -107,12 +109,19 @@ impl Transaction {
     }
 
     fn check_deadline(&self) -> Result<(), Error> {
-        if self.coordinator.monotonic() < self.deadline { Ok(()) } else { Err(Error::TimedOut) }
+        if self.coordinator.monotonic() < self.deadline {
+            Ok(())
+        } else {
+            Err(Error::TimedOut)
+        }
     }
 
     /// Returns the value that this run has written or read at a position.
     fn known_value(&self, position: usize) -> Option<&Write> {
-        self.set.accesses[position].write.as_ref().or_else(|| self.values[position].as_ref())
+        self.set.accesses[position]
+            .write
+            .as_ref()
+            .or_else(|| self.values[position].as_ref())
     }
 
     /// Returns true if an earlier scan has covered `key` without finding it. The key then stays absent for the rest of the run: validation
@@ -120,7 +129,11 @@ impl Transaction {
     fn was_absent_in_scan(&self, key: &[u8]) -> bool {
         let mut is_scanned = self.set.ranges.iter().any(|range| range.contains(key));
         is_scanned &= !mutated("transaction/scan-not-repeatable");
-        is_scanned && self.position_of(key).ok().is_none_or(|position| self.values[position].is_none())
+        is_scanned
+            && self
+                .position_of(key)
+                .ok()
+                .is_none_or(|position| self.values[position].is_none())
     }
 
     async fn value_of(&mut self, key: &Bytes) -> Result<Option<Bytes>, Error> {
@@ -144,7 +157,9 @@ impl Transaction {
 
     async fn read(&self, key: &Bytes) -> Result<Version, Error> {
         self.check_deadline()?;
-        self.coordinator.read_in_turn(key, &self.inheritance, self.freshness, self.deadline).await
+        self.coordinator
+            .read_in_turn(key, &self.inheritance, self.freshness, self.deadline)
+            .await
     }
 
     /// Records the version of a key, unless the key was read before.
@@ -161,11 +176,19 @@ impl Transaction {
         }
         check_limit(self.set.ranges.len() + 1, SCANS_MAX, "scans")?;
         // The result begins with the values that this run knows. `stored` has the table's keys, also those that the run has overwritten.
-        let known = self.set.accesses.iter().enumerate().filter(|(_, access)| range.contains(&access.key));
+        let known = self
+            .set
+            .accesses
+            .iter()
+            .enumerate()
+            .filter(|(_, access)| range.contains(&access.key));
         let mut result: BTreeMap<Bytes, Bytes> = known
             .filter_map(|(at, access)| Some((access.key.clone(), self.known_value(at)?.0.clone()?)))
             .collect();
-        let (mut stored, mut cursor) = (BTreeMap::<Bytes, Version>::new(), Cursor::new(range.clone()));
+        let (mut stored, mut cursor) = (
+            BTreeMap::<Bytes, Version>::new(),
+            Cursor::new(range.clone()),
+        );
         loop {
             // Each hash partition may have lower keys than the previous partitions, so the end of the range moves down repeatedly.
             if let Some(end) = result.keys().nth(limit - 1).map(|last| successor(last)) {
@@ -175,34 +198,67 @@ impl Transaction {
                 range.end = Some(Key(end));
             }
             check_limit(stored.len(), TRANSACTION_KEYS_MAX, "keys")?;
-            check_limit(result.values().map(Bytes::len).sum(), SCAN_BYTES_MAX, "bytes of values in a scan")?;
+            check_limit(
+                result.values().map(Bytes::len).sum(),
+                SCAN_BYTES_MAX,
+                "bytes of values in a scan",
+            )?;
             self.check_deadline()?;
-            let rows =
-                self.coordinator.scan_newest(&mut cursor, limit, self.freshness, self.deadline).await?;
+            let rows = self
+                .coordinator
+                .scan_newest(&mut cursor, limit, self.freshness, self.deadline)
+                .await?;
             let Some(rows) = rows else { break };
-            for Row { key, version, intent } in
-                rows.into_iter().filter(|row| !self.was_absent_in_scan(&row.key))
+            for Row {
+                key,
+                version,
+                intent,
+            } in rows
+                .into_iter()
+                .filter(|row| !self.was_absent_in_scan(&row.key))
             {
-                let version = if intent.is_some() { self.read(&key).await? } else { version };
-                let Some(value) = version.value.clone() else { continue };
-                if self.position_of(&key).ok().and_then(|position| self.known_value(position)).is_none() {
+                let version = if intent.is_some() {
+                    self.read(&key).await?
+                } else {
+                    version
+                };
+                let Some(value) = version.value.clone() else {
+                    continue;
+                };
+                if self
+                    .position_of(&key)
+                    .ok()
+                    .and_then(|position| self.known_value(position))
+                    .is_none()
+                {
                     result.insert(key.clone(), value);
                 }
                 stored.insert(key, version);
             }
         }
         self.record_scan(range, stored)?;
-        Ok(result.into_iter().map(|(key, value)| Entry::new(key, value)).collect())
+        Ok(result
+            .into_iter()
+            .map(|(key, value)| Entry::new(key, value))
+            .collect())
     }
 
     /// Records a scanned range, and a read of each key that exists in it.
-    fn record_scan(&mut self, range: KeyRange, stored: BTreeMap<Bytes, Version>) -> Result<(), Error> {
+    fn record_scan(
+        &mut self,
+        range: KeyRange,
+        stored: BTreeMap<Bytes, Version>,
+    ) -> Result<(), Error> {
         for (key, version) in stored {
             let position = self.find_or_add_access(&key)?;
             self.record_read(position, version);
         }
         self.scanned_parts += self.coordinator.parts(&range)?.len();
-        check_limit(self.scanned_parts, SCANNED_PARTS_MAX, "partitions in its scans")?;
+        check_limit(
+            self.scanned_parts,
+            SCANNED_PARTS_MAX,
+            "partitions in its scans",
+        )?;
         self.set.bytes += range.start.0.len() + range.end.as_ref().map_or(0, |end| end.0.len());
         self.set.ranges.push(range);
         self.set.check_size_with(0)
@@ -212,14 +268,18 @@ impl Transaction {
         let added = value.as_ref().map_or(0, Bytes::len);
         let position = self.find_or_add_access(key)?;
         let replaced = self.set.accesses[position].write.replace(Write(value));
-        self.set.bytes =
-            self.set.bytes + added - replaced.and_then(|write| write.0).map_or(0, |value| value.len());
+        self.set.bytes = self.set.bytes + added
+            - replaced
+                .and_then(|write| write.0)
+                .map_or(0, |value| value.len());
         self.set.check_size_with(0)
     }
 
     /// Returns the position of the key's access, or else the rank at which to insert it into the index.
     fn position_of(&self, key: &[u8]) -> Result<usize, usize> {
-        let rank = self.index.binary_search_by_key(&key, |position| &self.set.accesses[*position].key)?;
+        let rank = self
+            .index
+            .binary_search_by_key(&key, |position| &self.set.accesses[*position].key)?;
         Ok(self.index[rank])
     }
 
@@ -235,7 +295,11 @@ impl Transaction {
         self.set.bytes += key.len();
         self.set.check_size_with(0)?;
         self.index.insert(rank, position);
-        self.set.accesses.push(Access { key: Bytes::copy_from_slice(key), read: None, write: None });
+        self.set.accesses.push(Access {
+            key: Bytes::copy_from_slice(key),
+            read: None,
+            write: None,
+        });
         self.values.push(None);
         Ok(position)
     }
@@ -248,6 +312,8 @@ impl Transaction {
 
 impl fmt::Debug for Transaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(self.set.accesses.iter().map(|access| &access.key)).finish()
+        f.debug_set()
+            .entries(self.set.accesses.iter().map(|access| &access.key))
+            .finish()
     }
 }

@@ -25,11 +25,20 @@ pub(crate) struct TurnRequest {
 pub(crate) enum TurnAction {
     /// Waits up to `timeout` for the turn of `key`. The `age` of the transaction determines its place, so a repeated request has the same
     /// place.
-    Take { key: Bytes, claim: Claim, age: Duration, timeout: Duration },
+    Take {
+        key: Bytes,
+        claim: Claim,
+        age: Duration,
+        timeout: Duration,
+    },
     /// Waits for the commits of the previous turns, and asks whether the granted value of the key is still valid.
     AwaitPrevious(Bytes),
     /// Runs a commit attempt with the turns, and gives them up. `accepted` is the highest timestamp that the client has got from a partition.
-    Commit { proposal: Box<Proposal>, is_exclusive: bool, accepted: HybridTime },
+    Commit {
+        proposal: Box<Proposal>,
+        is_exclusive: bool,
+        accepted: HybridTime,
+    },
     /// Gives up the turns.
     Release,
 }

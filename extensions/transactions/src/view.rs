@@ -39,7 +39,10 @@ impl View {
                 key.escape_ascii()
             ),
         };
-        decode(key, self.versions.get(key).ok_or_else(unread)?.value.clone())
+        decode(
+            key,
+            self.versions.get(key).ok_or_else(unread)?.value.clone(),
+        )
     }
 
     pub(crate) fn into_versions(self) -> BTreeMap<Bytes, Version> {
@@ -48,5 +51,8 @@ impl View {
 }
 
 pub(crate) fn decode<V: Payload>(key: &[u8], value: Option<Bytes>) -> Result<Option<V>, Error> {
-    value.map(V::decode).transpose().map_err(|problem| Error::of_key(key, problem))
+    value
+        .map(V::decode)
+        .transpose()
+        .map_err(|problem| Error::of_key(key, problem))
 }

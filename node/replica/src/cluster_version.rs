@@ -35,11 +35,17 @@ impl ClusterVersion {
     /// Returns the version that this build runs with version `machine` of the state machine.
     #[doc(hidden)]
     pub const fn with_machine(machine: u32) -> Self {
-        Self { core: CORE, machine }
+        Self {
+            core: CORE,
+            machine,
+        }
     }
 
     /// The version of a cluster that got its ID at its bootstrap, before any agreement.
-    pub(crate) const BOOTSTRAPPED: Self = Self { core: CLUSTER_IDS, machine: 0 };
+    pub(crate) const BOOTSTRAPPED: Self = Self {
+        core: CLUSTER_IDS,
+        machine: 0,
+    };
 
     /// Returns whether this version supports cluster IDs.
     pub(crate) const fn has_cluster_ids(self) -> bool {
@@ -53,12 +59,18 @@ impl ClusterVersion {
 
     /// Returns the minimum of each component.
     pub(crate) fn lowest(self, other: Self) -> Self {
-        Self { core: self.core.min(other.core), machine: self.machine.min(other.machine) }
+        Self {
+            core: self.core.min(other.core),
+            machine: self.machine.min(other.machine),
+        }
     }
 
     /// Returns the maximum of each component.
     pub(crate) fn highest(self, other: Self) -> Self {
-        Self { core: self.core.max(other.core), machine: self.machine.max(other.machine) }
+        Self {
+            core: self.core.max(other.core),
+            machine: self.machine.max(other.machine),
+        }
     }
 
     /// Fails if a member with this version does not support `agreed`. `what` names the source of `agreed` in the error.
@@ -69,7 +81,12 @@ impl ClusterVersion {
         }
         let (machine, core) = (agreed.machine, agreed.core);
         Err(Failure(if self.machine < machine {
-            Incompatibility::OldStateMachine { agreed: machine, source: what, own: self.machine }.to_text()
+            Incompatibility::OldStateMachine {
+                agreed: machine,
+                source: what,
+                own: self.machine,
+            }
+            .to_text()
         } else {
             format!(
                 "all members have agreed, as {what} says, on level {core} of quorate, and this node's build has level {}; start it with \
@@ -82,7 +99,10 @@ impl ClusterVersion {
     /// Decodes the `u32` level and the `u32` state machine version.
     #[doc(hidden)]
     pub fn decode(from: &mut Bytes) -> Result<Self, TryGetError> {
-        Ok(Self { core: from.try_get_u32_le()?, machine: from.try_get_u32_le()? })
+        Ok(Self {
+            core: from.try_get_u32_le()?,
+            machine: from.try_get_u32_le()?,
+        })
     }
 }
 
@@ -90,7 +110,11 @@ wire!(ClusterVersion { core, machine });
 
 impl fmt::Display for ClusterVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "version {} of the state machine on level {} of quorate", self.machine, self.core)
+        write!(
+            f,
+            "version {} of the state machine on level {} of quorate",
+            self.machine, self.core
+        )
     }
 }
 
@@ -122,9 +146,16 @@ impl Upgrade {
             return Some(Err(Error::Refused { reason }));
         }
         if let Some(blockers) = self.describe_blockers(machine) {
-            return Some(Err(Error::Refused { reason: format!("{needs}: {blockers}") }));
+            return Some(Err(Error::Refused {
+                reason: format!("{needs}: {blockers}"),
+            }));
         }
-        self.waited.map(|waited| Err(Error::NoLeader { waited, removed: None }))
+        self.waited.map(|waited| {
+            Err(Error::NoLeader {
+                waited,
+                removed: None,
+            })
+        })
     }
 
     /// Describes the members that block version `machine` of the state machine. Returns `None` if no such member is known yet.
@@ -151,9 +182,18 @@ mod tests {
 
     #[test]
     fn describe_blockers_older_member_is_named() {
-        let behind = vec![(NodeId(1), Some(version(1, 2))), (NodeId(2), Some(version(1, 0)))];
-        let mut upgrade = Upgrade { behind, ..Upgrade::default() };
-        assert_eq!(upgrade.describe_blockers(2).as_deref(), Some("node 2 runs version 0; upgrade it first"));
+        let behind = vec![
+            (NodeId(1), Some(version(1, 2))),
+            (NodeId(2), Some(version(1, 0))),
+        ];
+        let mut upgrade = Upgrade {
+            behind,
+            ..Upgrade::default()
+        };
+        assert_eq!(
+            upgrade.describe_blockers(2).as_deref(),
+            Some("node 2 runs version 0; upgrade it first")
+        );
         upgrade.behind.truncate(1);
         assert_eq!(upgrade.describe_blockers(2), None);
     }

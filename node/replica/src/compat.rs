@@ -6,7 +6,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use consensus_api::{
-    Engine, FlowLimits, Identity, Membership, OptionError, Recovered, SnapshotMark, StartError, Time, Timing,
+    Engine, FlowLimits, Identity, Membership, OptionError, Recovered, SnapshotMark, StartError,
+    Time, Timing,
 };
 
 use crate::config::{ApplyOn, NodeConfig, SnapshotSource};
@@ -88,7 +89,10 @@ impl Options {
     /// Calls [`NodeConfig::choose`] on the converted options.
     #[doc(hidden)]
     #[must_use]
-    pub fn choose(self, choose: &mut dyn FnMut(&'static str, RangeInclusive<u128>) -> Option<u128>) -> Self {
+    pub fn choose(
+        self,
+        choose: &mut dyn FnMut(&'static str, RangeInclusive<u128>) -> Option<u128>,
+    ) -> Self {
         NodeConfig::from(self).choose(choose).into()
     }
 
@@ -98,19 +102,43 @@ impl Options {
     /// [`StartError::Options`] with the field, its value and its range.
     pub fn check(&self, frame_bytes_max: usize) -> Result<(), StartError> {
         let config = NodeConfig::from(self.clone());
-        let checked = config.check().and_then(|()| config.check_frame(frame_bytes_max));
-        Ok(checked.map_err(|error| OptionError::new(released_name(error.option), error.problem))?)
+        let checked = config
+            .check()
+            .and_then(|()| config.check_frame(frame_bytes_max));
+        Ok(
+            checked
+                .map_err(|error| OptionError::new(released_name(error.option), error.problem))?,
+        )
     }
 }
 
 impl From<NodeConfig> for Options {
     fn from(config: NodeConfig) -> Self {
-        let NodeConfig { heartbeat, election_timeout_min, election_timeout_max, .. } = config;
-        let NodeConfig { inflight_frames_max, inflight_bytes_max, inflight_frame_bytes_max, .. } = config;
-        let NodeConfig { snapshot_every_bytes, snapshot_every_entries, keep_bytes, keep_bytes_max, .. } =
-            config;
+        let NodeConfig {
+            heartbeat,
+            election_timeout_min,
+            election_timeout_max,
+            ..
+        } = config;
+        let NodeConfig {
+            inflight_frames_max,
+            inflight_bytes_max,
+            inflight_frame_bytes_max,
+            ..
+        } = config;
+        let NodeConfig {
+            snapshot_every_bytes,
+            snapshot_every_entries,
+            keep_bytes,
+            keep_bytes_max,
+            ..
+        } = config;
         Self {
-            timing: Timing { heartbeat, election_timeout_min, election_timeout_max },
+            timing: Timing {
+                heartbeat,
+                election_timeout_min,
+                election_timeout_max,
+            },
             flow: FlowLimits {
                 inflight_frames_max,
                 inflight_bytes_max,
@@ -151,14 +179,50 @@ fn released_name(option: &'static str) -> &'static str {
 
 impl From<Options> for NodeConfig {
     fn from(options: Options) -> Self {
-        let Options { timing, flow, request_deadline, change_deadline, request_bytes_max, .. } = options;
-        let Options { command_bytes_max, entry_bytes_max, cache_bytes_max, apply_bytes_max, .. } = options;
-        let Options { apply_ahead_bytes_max, clock_ahead_max, compaction, snapshot_source, .. } = options;
-        let Options { apply_on, compare_every_entries, seed, .. } = options;
-        let Timing { heartbeat, election_timeout_min, election_timeout_max } = timing;
-        let FlowLimits { inflight_frames_max, inflight_bytes_max, frame_bytes_max } = flow;
-        let CompactionPolicy { snapshot_every_bytes, snapshot_every_entries, keep_bytes, keep_bytes_max } =
-            compaction;
+        let Options {
+            timing,
+            flow,
+            request_deadline,
+            change_deadline,
+            request_bytes_max,
+            ..
+        } = options;
+        let Options {
+            command_bytes_max,
+            entry_bytes_max,
+            cache_bytes_max,
+            apply_bytes_max,
+            ..
+        } = options;
+        let Options {
+            apply_ahead_bytes_max,
+            clock_ahead_max,
+            compaction,
+            snapshot_source,
+            ..
+        } = options;
+        let Options {
+            apply_on,
+            compare_every_entries,
+            seed,
+            ..
+        } = options;
+        let Timing {
+            heartbeat,
+            election_timeout_min,
+            election_timeout_max,
+        } = timing;
+        let FlowLimits {
+            inflight_frames_max,
+            inflight_bytes_max,
+            frame_bytes_max,
+        } = flow;
+        let CompactionPolicy {
+            snapshot_every_bytes,
+            snapshot_every_entries,
+            keep_bytes,
+            keep_bytes_max,
+        } = compaction;
         Self {
             heartbeat,
             election_timeout_min,
@@ -206,10 +270,27 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[doc(hidden)]
     #[deprecated(note = "use `new`")]
     pub fn recover(start: Start<E::Options>, recovered: Recovered) -> Result<Self, StartError> {
-        let Start { identity, founders: initial_members, snapshot, now, seed, options, engine } = start;
+        let Start {
+            identity,
+            founders: initial_members,
+            snapshot,
+            now,
+            seed,
+            options,
+            engine,
+        } = start;
         let (config, is_hosted) = (options.into(), false);
         Self::new(
-            ReplicaSetup { identity, initial_members, snapshot, now, seed, config, engine, is_hosted },
+            ReplicaSetup {
+                identity,
+                initial_members,
+                snapshot,
+                now,
+                seed,
+                config,
+                engine,
+                is_hosted,
+            },
             recovered,
         )
     }
@@ -225,10 +306,21 @@ mod tests {
     /// A command that does not fit would block the proposal queue forever.
     #[test]
     fn largest_command_in_session_fits_into_entry() {
-        let check =
-            |command_bytes_max| Options { command_bytes_max, ..Options::default() }.check(usize::MAX).is_ok();
-        let op = SessionOp::Command { session: SessionId::default(), sequence: 1, acknowledged: 1 };
-        let fits = |bytes| Commands::push_in_session(&mut BytesMut::new(), &op, &vec![0; bytes]).is_ok();
+        let check = |command_bytes_max| {
+            Options {
+                command_bytes_max,
+                ..Options::default()
+            }
+            .check(usize::MAX)
+            .is_ok()
+        };
+        let op = SessionOp::Command {
+            session: SessionId::default(),
+            sequence: 1,
+            acknowledged: 1,
+        };
+        let fits =
+            |bytes| Commands::push_in_session(&mut BytesMut::new(), &op, &vec![0; bytes]).is_ok();
         let bytes_max = record::BODY_BYTES_MAX - 4 - SessionOp::BYTES_MAX;
         assert_eq!((check(bytes_max), fits(bytes_max)), (true, true));
         assert_eq!((check(bytes_max + 1), fits(bytes_max + 1)), (false, false));
@@ -242,17 +334,28 @@ mod tests {
     fn refusal(change: impl FnOnce(&mut Options)) -> String {
         let mut options = Options::default();
         change(&mut options);
-        options.check(16 << 20).map_or_else(|error| error.to_string(), |()| "none".to_owned())
+        options
+            .check(16 << 20)
+            .map_or_else(|error| error.to_string(), |()| "none".to_owned())
     }
 
     #[test]
     fn check_out_of_range_names_option_value_and_range() {
         let apply = refusal(|options| options.apply_bytes_max = 0);
-        assert_eq!(apply, "the option apply_bytes_max is 0; it may be 1 or more (16 MiB by default)");
+        assert_eq!(
+            apply,
+            "the option apply_bytes_max is 0; it may be 1 or more (16 MiB by default)"
+        );
         let heartbeat = refusal(|options| options.timing.heartbeat = Duration::from_nanos(1));
-        assert!(heartbeat.starts_with("the option heartbeat is 1ns; it may be 1 ms to "), "{heartbeat}");
+        assert!(
+            heartbeat.starts_with("the option heartbeat is 1ns; it may be 1 ms to "),
+            "{heartbeat}"
+        );
         let frame = refusal(|options| options.flow.frame_bytes_max = usize::MAX);
-        assert!(frame.starts_with("the option flow.frame_bytes_max is 18446744073709551615; "), "{frame}");
+        assert!(
+            frame.starts_with("the option flow.frame_bytes_max is 18446744073709551615; "),
+            "{frame}"
+        );
         let unfit = refusal(|options| options.flow.frame_bytes_max = 20 << 20);
         assert!(
             unfit.contains("must fit into a frame of the transport, whose capacity is 16776192"),

@@ -237,14 +237,32 @@ impl NodeConfig {
 
     /// Returns the heartbeat interval and the election timeouts.
     pub const fn timing(&self) -> Timing {
-        let Self { heartbeat, election_timeout_min, election_timeout_max, .. } = *self;
-        Timing { heartbeat, election_timeout_min, election_timeout_max }
+        let Self {
+            heartbeat,
+            election_timeout_min,
+            election_timeout_max,
+            ..
+        } = *self;
+        Timing {
+            heartbeat,
+            election_timeout_min,
+            election_timeout_max,
+        }
     }
 
     /// Returns the limits of flow control.
     pub const fn flow(&self) -> FlowLimits {
-        let Self { inflight_frames_max, inflight_bytes_max, inflight_frame_bytes_max, .. } = *self;
-        FlowLimits { inflight_frames_max, inflight_bytes_max, frame_bytes_max: inflight_frame_bytes_max }
+        let Self {
+            inflight_frames_max,
+            inflight_bytes_max,
+            inflight_frame_bytes_max,
+            ..
+        } = *self;
+        FlowLimits {
+            inflight_frames_max,
+            inflight_bytes_max,
+            frame_bytes_max: inflight_frame_bytes_max,
+        }
     }
 
     /// Returns the size in bytes of the largest entry: one command, or an atomic batch. Each command has a length prefix of 4 bytes.
@@ -272,8 +290,9 @@ impl NodeConfig {
             return invalid("election_timeout_min", problem);
         }
         if max < min {
-            let problem =
-                format!("is {max:?}; it must not be below election_timeout_min, {min:?}: twice is usual");
+            let problem = format!(
+                "is {max:?}; it must not be below election_timeout_min, {min:?}: twice is usual"
+            );
             return invalid("election_timeout_max", problem);
         }
         if self.request_deadline < max {
@@ -293,16 +312,25 @@ impl NodeConfig {
         if command + SessionOp::BYTES_MAX + 4 > record::BODY_BYTES_MAX {
             return invalid(
                 "command_bytes_max",
-                format!("is {command}; it must stay {} bytes below 64 MiB", SessionOp::BYTES_MAX + 4),
+                format!(
+                    "is {command}; it must stay {} bytes below 64 MiB",
+                    SessionOp::BYTES_MAX + 4
+                ),
             );
         }
         if self.entry_bytes_max + 4 > record::BODY_BYTES_MAX {
-            let problem = format!("is {}; it must stay 4 bytes below 64 MiB", self.entry_bytes_max);
+            let problem = format!(
+                "is {}; it must stay 4 bytes below 64 MiB",
+                self.entry_bytes_max
+            );
             return invalid("entry_bytes_max", problem);
         }
         let (count, bytes) = (
             self.labels.len(),
-            self.labels.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>(),
+            self.labels
+                .iter()
+                .map(|(key, value)| key.len() + value.len())
+                .sum::<usize>(),
         );
         if count > LABELS_MAX || bytes > LABEL_BYTES_MAX {
             let problem = format!(
@@ -316,8 +344,9 @@ impl NodeConfig {
     /// Checks that commands and entries fit into the transport's largest frame.
     pub(crate) fn check_frame(&self, frame_bytes_max: usize) -> Result<(), OptionError> {
         if frame_bytes_max < FRAME_BYTES_MIN {
-            let problem =
-                format!("carries frames of {frame_bytes_max} bytes only; let it carry 64 KiB or more");
+            let problem = format!(
+                "carries frames of {frame_bytes_max} bytes only; let it carry 64 KiB or more"
+            );
             return Err(OptionError::new("transport", problem));
         }
         let sizes = [
@@ -325,7 +354,10 @@ impl NodeConfig {
             ("entry_bytes_max", self.entry_bytes_max),
             ("inflight_frame_bytes_max", self.inflight_frame_bytes_max),
         ];
-        match sizes.into_iter().find(|(_, bytes)| bytes + FRAME_OVERHEAD_BYTES > frame_bytes_max) {
+        match sizes
+            .into_iter()
+            .find(|(_, bytes)| bytes + FRAME_OVERHEAD_BYTES > frame_bytes_max)
+        {
             Some((option, bytes)) => {
                 let capacity = frame_bytes_max - FRAME_OVERHEAD_BYTES;
                 let problem = format!(

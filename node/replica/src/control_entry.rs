@@ -32,7 +32,11 @@ impl PendingTimer {
     /// Returns the body of the entry that fires this timer. `seen` is the applied index of the state that the timer came from.
     pub(crate) fn entry_body(&self, seen: Index) -> Option<Bytes> {
         let command = self.command.as_ref().ok()?;
-        InternalRequest::Timer { seen, due: self.due }.entry_body(command)
+        InternalRequest::Timer {
+            seen,
+            due: self.due,
+        }
+        .entry_body(command)
     }
 }
 
@@ -67,7 +71,11 @@ mod tests {
 
     #[test]
     fn timer_entry_matches_golden_bytes() {
-        let timer = PendingTimer { due: LogTime(9), command: Ok("x".into()), last_fired: Index(1) };
+        let timer = PendingTimer {
+            due: LogTime(9),
+            command: Ok("x".into()),
+            last_fired: Index(1),
+        };
         let expected = "1e000000 02 0000000000000000 01000000 0500000000000000 0900000000000000 78";
         assert_eq!(timer.entry_body(Index(5)), Some(hex(expected)));
     }
@@ -75,10 +83,17 @@ mod tests {
     #[test]
     fn announcement_matches_golden_bytes_and_ignores_further_bytes() {
         let labels = Labels::from([("a".to_owned(), "bc".to_owned())]);
-        let announcement = Announcement { membership: Membership::default(), labels };
-        let fields = "11000000 01 00000000 00000000 00000000 00000000 01000000 01000000 61 02000000 6263";
+        let announcement = Announcement {
+            membership: Membership::default(),
+            labels,
+        };
+        let fields =
+            "11000000 01 00000000 00000000 00000000 00000000 01000000 01000000 61 02000000 6263";
         let expected = format!("31000000 03 0000000000000000 02000000 {fields}");
         assert_eq!(announcement.entry_body(), Some(hex(&expected)));
-        assert_eq!(Announcement::decode(hex(&format!("{fields} ff"))), Some(announcement));
+        assert_eq!(
+            Announcement::decode(hex(&format!("{fields} ff"))),
+            Some(announcement)
+        );
     }
 }

@@ -51,8 +51,8 @@ pub use message::description::describe;
 pub use placement_status::{LeaderMove, MoveReason, PlacementReason, PlacementStatus};
 pub use read_level::ReadLevel;
 pub use replica::{
-    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Replica,
-    ReplicaSetup, Tickets,
+    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,
+    Replica, ReplicaSetup, Tickets,
 };
 pub use reply::{Reply, SessionAnswer};
 pub use status::{Removal, Status, StoreRefusal};
@@ -74,8 +74,8 @@ pub use {
     control_entry::{Announcement, PendingTimer},
     health::text::{approximate, byte_size, sentence},
     legacy::reserved_sessions::{NOOP_SESSION, TIMER_SESSION},
-    legacy::unique_session::UNIQUE_SESSION,
     legacy::texts::{NEEDS_DISK_STATE, RUNTIME_GONE, SHUT_DOWN},
+    legacy::unique_session::UNIQUE_SESSION,
     message::admin_request::without_stores,
     origin::SharedOrigin,
     origin::initial_state::Digesting,

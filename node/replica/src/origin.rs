@@ -42,13 +42,18 @@ impl Origin {
         if let Some(Lineage(prefix)) = lineage {
             id[..prefix.len()].copy_from_slice(&prefix);
         }
-        Self { id: ClusterId(id), initial: Some(initial) }
+        Self {
+            id: ClusterId(id),
+            initial: Some(initial),
+        }
     }
 
     /// Returns the ID that this process proposes for a cluster without an ID.
     pub(crate) fn proposed_id(identity: &Identity) -> ClusterId {
         let sha = Sha256::new_with_prefix(identity.store.0.to_le_bytes());
-        ClusterId(truncated(sha.chain_update(identity.incarnation.0.to_le_bytes())))
+        ClusterId(truncated(
+            sha.chain_update(identity.incarnation.0.to_le_bytes()),
+        ))
     }
 
     /// Returns the index of the first entry that the cluster has written. It is 2 if index 1 is the snapshot of the state that the builder got.
@@ -56,7 +61,11 @@ impl Origin {
         let is_given = |state: &InitialState| {
             state.index == Index(1) && state.content != [0; 16] && state.stored == [0; 16]
         };
-        if self.initial.as_ref().is_some_and(is_given) { Index(2) } else { Index(1) }
+        if self.initial.as_ref().is_some_and(is_given) {
+            Index(2)
+        } else {
+            Index(1)
+        }
     }
 }
 

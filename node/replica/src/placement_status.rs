@@ -79,7 +79,8 @@ impl fmt::Display for PlacementStatus {
             Some(reason) => write!(f, "Leader placement: {reason}.")?,
             None => f.write_str("Leader placement: no leader has reported a reason.")?,
         }
-        self.last_move.map_or(Ok(()), |last_move| write!(f, " Last move: {last_move}."))
+        self.last_move
+            .map_or(Ok(()), |last_move| write!(f, " Last move: {last_move}."))
     }
 }
 
@@ -88,7 +89,9 @@ impl fmt::Display for PlacementReason {
         match self {
             Self::Elected => f.write_str("no reachable voter is preferred to the leader"),
             Self::Zone => f.write_str("the leader is in the preferred zone"),
-            Self::Priority => f.write_str("no reachable voter has a higher priority than the leader"),
+            Self::Priority => {
+                f.write_str("no reachable voter has a higher priority than the leader")
+            }
             Self::Latency { estimate } => {
                 write!(
                     f,
@@ -103,8 +106,17 @@ impl fmt::Display for PlacementReason {
 
 impl fmt::Display for LeaderMove {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { from, to, generation, reason } = self;
-        write!(f, "from node {from} to node {to} in term {}, {reason}", generation.round)
+        let Self {
+            from,
+            to,
+            generation,
+            reason,
+        } = self;
+        write!(
+            f,
+            "from node {from} to node {to} in term {}, {reason}",
+            generation.round
+        )
     }
 }
 
@@ -114,7 +126,10 @@ impl fmt::Display for MoveReason {
             Self::Zone => f.write_str("for the preferred zone"),
             Self::Priority => f.write_str("for a higher priority"),
             Self::Latency { before, after } => {
-                write!(f, "for an estimated write latency of {after:.1?} instead of {before:.1?}")
+                write!(
+                    f,
+                    "for an estimated write latency of {after:.1?} instead of {before:.1?}"
+                )
             }
             Self::Operator => f.write_str("at an operator's request"),
         }

@@ -43,7 +43,14 @@ const WITHOUT_SESSIONS: u64 = 1;
 
 impl SnapshotHeader {
     pub(crate) const fn new(time: LogTime, version: ClusterVersion) -> Self {
-        Self { time, version, origin: None, extension: Bytes::new(), has_sessions: true, is_on_disk: false }
+        Self {
+            time,
+            version,
+            origin: None,
+            extension: Bytes::new(),
+            has_sessions: true,
+            is_on_disk: false,
+        }
     }
 
     /// Writes the header in the oldest format that can hold it.
@@ -77,19 +84,36 @@ impl SnapshotHeader {
         from.read_exact(&mut time)?;
         let header = Self::new(LogTime(u64::from_le_bytes(time)), ClusterVersion::default());
         match u64::from_le_bytes(format) {
-            ON_DISK => Self { is_on_disk: true, ..header }.read_agreement(from),
+            ON_DISK => Self {
+                is_on_disk: true,
+                ..header
+            }
+            .read_agreement(from),
             WITH_AGREEMENT => header.read_agreement(from),
             WITH_SESSIONS => Ok(header),
-            WITHOUT_SESSIONS => Ok(Self { has_sessions: false, ..header }),
-            _ => Err(Failure("the snapshot was written by a newer version".to_owned())),
+            WITHOUT_SESSIONS => Ok(Self {
+                has_sessions: false,
+                ..header
+            }),
+            _ => Err(Failure(
+                "the snapshot was written by a newer version".to_owned(),
+            )),
         }
     }
 
     /// Returns the length of the header and the sessions in a snapshot that begins with `bytes`, if `bytes` are enough to know it.
     pub fn len_with_sessions(bytes: &[u8]) -> Option<u64> {
-        let u64_at = |at: usize| bytes.get(at..)?.first_chunk().copied().map(u64::from_le_bytes);
+        let u64_at = |at: usize| {
+            bytes
+                .get(at..)?
+                .first_chunk()
+                .copied()
+                .map(u64::from_le_bytes)
+        };
         let header = match u64_at(0)? {
-            ON_DISK | WITH_AGREEMENT => 20 + u32::from_le_bytes(*bytes.get(16..)?.first_chunk()?) as usize,
+            ON_DISK | WITH_AGREEMENT => {
+                20 + u32::from_le_bytes(*bytes.get(16..)?.first_chunk()?) as usize
+            }
             WITH_SESSIONS => 16,
             _ => return Some(16),
         };
@@ -106,7 +130,15 @@ impl SnapshotHeader {
         let mut agreed = Bytes::from(agreed);
         let version = ClusterVersion::take(&mut agreed).map_err(cut_short)?;
         let has_origin = version.has_cluster_ids() && !agreed.is_empty();
-        let origin = has_origin.then(|| Origin::take(&mut agreed)).transpose().map_err(cut_short)?;
-        Ok(Self { version, origin, extension: if has_origin { agreed } else { Bytes::new() }, ..self })
+        let origin = has_origin
+            .then(|| Origin::take(&mut agreed))
+            .transpose()
+            .map_err(cut_short)?;
+        Ok(Self {
+            version,
+            origin,
+            extension: if has_origin { agreed } else { Bytes::new() },
+            ..self
+        })
     }
 }

@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use consensus_api::{
-    ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection, PeerProgress,
-    PeerRefusalKind, Role, StoreId,
+    ConnectionState, EngineName, Generation, Index, Membership, NodeId, PeerConnection,
+    PeerProgress, PeerRefusalKind, Role, StoreId,
 };
 
 use crate::legacy::texts::{CauseWithRemedy, SnapshotFailure};
@@ -70,7 +70,13 @@ impl fmt::Display for Removal {
             ),
         };
         let remedy = "shut it down, or add it again on a member";
-        f.write_str(&CauseWithRemedy { cause: &cause, remedy }.to_text())
+        f.write_str(
+            &CauseWithRemedy {
+                cause: &cause,
+                remedy,
+            }
+            .to_text(),
+        )
     }
 }
 
@@ -94,7 +100,13 @@ impl fmt::Display for StoreRefusal {
             );
             let remedy = "add it as a learner (if it was to be an initial member, the others were started with \
                           another list of them)";
-            return f.write_str(&CauseWithRemedy { cause: &cause, remedy }.to_text());
+            return f.write_str(
+                &CauseWithRemedy {
+                    cause: &cause,
+                    remedy,
+                }
+                .to_text(),
+            );
         }
         let cause = format!(
             "node {node} is known by another disk (store {known}) than the one it runs on (store {found}), \
@@ -104,7 +116,13 @@ impl fmt::Display for StoreRefusal {
             "bring the old disk back, or remove node {node} and add it again (in quarantine it is readmitted \
              automatically)"
         );
-        f.write_str(&CauseWithRemedy { cause: &cause, remedy: &remedy }.to_text())
+        f.write_str(
+            &CauseWithRemedy {
+                cause: &cause,
+                remedy: &remedy,
+            }
+            .to_text(),
+        )
     }
 }
 
@@ -112,7 +130,10 @@ impl Status {
     /// Returns the cause of the last snapshot failure, or `None` once a snapshot has succeeded. Until then the node does not compact its
     /// log.
     pub fn snapshot_failure(&self) -> Option<&str> {
-        let failure = self.notes.iter().find_map(|note| SnapshotFailure::from_text(note))?;
+        let failure = self
+            .notes
+            .iter()
+            .find_map(|note| SnapshotFailure::from_text(note))?;
         Some(failure.cause)
     }
 
@@ -126,7 +147,11 @@ impl Status {
         if let Some(removal) = &self.removed {
             return Some(removal.to_string());
         }
-        if let Some(refusal) = self.refused_stores.iter().find(|refusal| refusal.node == self.node) {
+        if let Some(refusal) = self
+            .refused_stores
+            .iter()
+            .find(|refusal| refusal.node == self.node)
+        {
             return Some(refusal.to_string());
         }
         let (members, node) = (&self.membership, self.node);
@@ -143,8 +168,13 @@ impl Status {
         let mut refusals = unreachable.clone().filter_map(|peer| peer.refusal.as_ref());
         let duplicate = refusals.find(|refusal| refusal.kind == PeerRefusalKind::SameNode);
         let is_bootstrapped = self.last > Index::ZERO || members.store(node).is_some();
-        let unreachable: Vec<String> = unreachable.map(|peer| describe(peer, !is_bootstrapped)).collect();
-        if self.role == Role::Peer && is_bootstrapped && unreachable.len() * 2 < members.voters().len() {
+        let unreachable: Vec<String> = unreachable
+            .map(|peer| describe(peer, !is_bootstrapped))
+            .collect();
+        if self.role == Role::Peer
+            && is_bootstrapped
+            && unreachable.len() * 2 < members.voters().len()
+        {
             return None;
         }
         if let Some(refusal) = duplicate {
@@ -172,10 +202,18 @@ impl Status {
 
 /// Formats an unreachable peer. The reason for a failed handshake is always included, and any other reason only if `is_verbose` is set.
 fn describe(peer: &PeerConnection, is_verbose: bool) -> String {
-    let PeerConnection { peer, address, refusal, .. } = peer;
-    let refusal =
-        refusal.as_ref().filter(|refusal| is_verbose || refusal.kind != PeerRefusalKind::OutOfReach);
-    let why = refusal.map(|refusal| format!(" ({})", refusal.reason)).unwrap_or_default();
+    let PeerConnection {
+        peer,
+        address,
+        refusal,
+        ..
+    } = peer;
+    let refusal = refusal
+        .as_ref()
+        .filter(|refusal| is_verbose || refusal.kind != PeerRefusalKind::OutOfReach);
+    let why = refusal
+        .map(|refusal| format!(" ({})", refusal.reason))
+        .unwrap_or_default();
     format!("node {peer} at {address}{why}")
 }
 
@@ -235,26 +273,67 @@ pub(crate) mod tests {
                 && why(&new).ends_with("start node 3 at 10.0.0.3:7000")
         );
         assert!(why(&status(ConnectionState::Open)).contains("different lists"));
-        let bootstrapped = Status { last: Index(7), ..status(ConnectionState::Closed) };
+        let bootstrapped = Status {
+            last: Index(7),
+            ..status(ConnectionState::Closed)
+        };
         assert!(
             why(&bootstrapped).contains("a majority")
-                && why(&bootstrapped).contains("start node 3 at 10.0.0.3:7000, or recover the cluster")
+                && why(&bootstrapped)
+                    .contains("start node 3 at 10.0.0.3:7000, or recover the cluster")
         );
-        let firewalled = Status { last: Index(7), ..status(ConnectionState::Open) };
+        let firewalled = Status {
+            last: Index(7),
+            ..status(ConnectionState::Open)
+        };
         assert!(why(&firewalled).contains("none of them can connect to it; check its firewall"));
-        let waits = Status { membership: Membership::default(), ..status(ConnectionState::Open) };
+        let waits = Status {
+            membership: Membership::default(),
+            ..status(ConnectionState::Open)
+        };
         assert!(why(&waits).contains("add it on a member"));
-        let removed = Some(Removal { at: Index(9), told_by: None });
-        assert!(why(&Status { removed, ..bootstrapped.clone() }).contains("was removed"));
-        let wiped = StoreRefusal { node: new.node, known: StoreId(1), found: StoreId(2) };
+        let removed = Some(Removal {
+            at: Index(9),
+            told_by: None,
+        });
         assert!(
-            why(&Status { refused_stores: vec![wiped], ..status(ConnectionState::Open) })
-                .contains("known by another disk")
+            why(&Status {
+                removed,
+                ..bootstrapped.clone()
+            })
+            .contains("was removed")
         );
-        assert_eq!(Status { leader: Some(NodeId(2)), ..bootstrapped.clone() }.why_no_leader(), None);
+        let wiped = StoreRefusal {
+            node: new.node,
+            known: StoreId(1),
+            found: StoreId(2),
+        };
+        assert!(
+            why(&Status {
+                refused_stores: vec![wiped],
+                ..status(ConnectionState::Open)
+            })
+            .contains("known by another disk")
+        );
+        assert_eq!(
+            Status {
+                leader: Some(NodeId(2)),
+                ..bootstrapped.clone()
+            }
+            .why_no_leader(),
+            None
+        );
         // With a leaderless engine, each node reports itself as the leader.
-        let peer = |status| Status { leader: Some(NodeId(1)), role: Role::Peer, ..status };
+        let peer = |status| Status {
+            leader: Some(NodeId(1)),
+            role: Role::Peer,
+            ..status
+        };
         assert!(why(&peer(new)).contains("not bootstrapped yet"));
-        assert_eq!(peer(bootstrapped).why_no_leader(), None, "two of three are a majority");
+        assert_eq!(
+            peer(bootstrapped).why_no_leader(),
+            None,
+            "two of three are a majority"
+        );
     }
 }

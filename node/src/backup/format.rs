@@ -41,13 +41,21 @@ pub(crate) struct BackupWriter<W> {
 
 impl<W: AsyncWrite + Unpin> BackupWriter<W> {
     /// Writes the preamble and the description.
-    pub(crate) async fn begin(to: W, info: &BackupInfo, commands: &PayloadSchema) -> io::Result<Self> {
+    pub(crate) async fn begin(
+        to: W,
+        info: &BackupInfo,
+        commands: &PayloadSchema,
+    ) -> io::Result<Self> {
         let description = encode_description(info, commands);
         let mut preamble = BytesMut::with_capacity(PREAMBLE_BYTES);
         preamble.put_slice(MAGIC);
         preamble.put_u32_le(VERSION);
         preamble.put_u32_le(description.len() as u32);
-        let mut writer = Self { to, crc: 0, since_crc: 0 };
+        let mut writer = Self {
+            to,
+            crc: 0,
+            since_crc: 0,
+        };
         for part in [&preamble[..], &description] {
             writer.put(part).await?;
             writer.write_checksum().await?;
@@ -112,9 +120,15 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
             return Err(malformed(start));
         }
         let description = from.section(len).await?;
-        let (info, commands) = read_description(description).ok_or_else(|| malformed(from.offset))?;
+        let (info, commands) =
+            read_description(description).ok_or_else(|| malformed(from.offset))?;
         let remaining_bytes = info.state_bytes;
-        Ok(Self { from, info, commands, remaining_bytes })
+        Ok(Self {
+            from,
+            info,
+            commands,
+            remaining_bytes,
+        })
     }
 
     /// Returns the next chunk of the state, of at most [`CHUNK_BYTES`]. Returns `None` after the last chunk, and fails if more bytes
@@ -122,7 +136,9 @@ impl<R: AsyncRead + Unpin> BackupReader<R> {
     pub(crate) async fn chunk(&mut self) -> Result<Option<Bytes>, BackupError> {
         if self.remaining_bytes > 0 {
             let len = usize::try_from(self.remaining_bytes)
-                .map_or(CHUNK_BYTES, |remaining_bytes| remaining_bytes.min(CHUNK_BYTES));
+                .map_or(CHUNK_BYTES, |remaining_bytes| {
+                    remaining_bytes.min(CHUNK_BYTES)
+                });
             self.remaining_bytes -= len as u64;
             return self.from.section(len).await.map(Some);
         }
@@ -145,8 +161,16 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
     ///
     /// # Errors
     /// [`BackupError`] with the kind and the position of the fault.
-    pub async fn open(from: R, magic: &[u8; 8], version: u32) -> Result<(Self, usize), BackupError> {
-        let mut from = Self { from, offset: 0, crc: 0 };
+    pub async fn open(
+        from: R,
+        magic: &[u8; 8],
+        version: u32,
+    ) -> Result<(Self, usize), BackupError> {
+        let mut from = Self {
+            from,
+            offset: 0,
+            crc: 0,
+        };
         let preamble = from.read(PREAMBLE_BYTES + CRC_BYTES).await?;
         if !magic.starts_with(&preamble[..preamble.len().min(magic.len())]) {
             return Err(BackupError::NotABackup);
@@ -154,7 +178,10 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
         let mut preamble = from.check(preamble, PREAMBLE_BYTES)?.slice(magic.len()..);
         let (found, len) = (preamble.get_u32_le(), preamble.get_u32_le() as usize);
         if found != version {
-            return Err(BackupError::Version { found, supported: version });
+            return Err(BackupError::Version {
+                found,
+                supported: version,
+            });
         }
         Ok((from, len))
     }
@@ -170,7 +197,11 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
     /// [`BackupError::Surplus`] if more bytes follow.
     pub async fn end(&mut self) -> Result<u32, BackupError> {
         let end = self.offset;
-        if self.read(1).await?.is_empty() { Ok(self.crc) } else { Err(BackupError::Surplus { end }) }
+        if self.read(1).await?.is_empty() {
+            Ok(self.crc)
+        } else {
+            Err(BackupError::Surplus { end })
+        }
     }
 
     /// Reads and verifies the next section, which has `len` bytes.
@@ -190,7 +221,12 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
             match self.from.read_buf(&mut (&mut bytes).limit(remaining)).await {
                 Ok(0) => break,
                 Ok(read) => self.offset += read as u64,
-                Err(error) => return Err(BackupError::Io { bytes: self.offset, source: Arc::new(error) }),
+                Err(error) => {
+                    return Err(BackupError::Io {
+                        bytes: self.offset,
+                        source: Arc::new(error),
+                    });
+                }
             }
         }
         Ok(bytes.freeze())
@@ -205,7 +241,10 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
         self.crc = crc32c::crc32c_append(self.crc, &part);
         if crc.get_u32_le() != self.crc {
             let from = self.offset - (len + CRC_BYTES) as u64;
-            return Err(BackupError::Damaged { from, to: self.offset });
+            return Err(BackupError::Damaged {
+                from,
+                to: self.offset,
+            });
         }
         Ok(part)
     }
@@ -213,7 +252,15 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
 
 /// Encodes the description, as `docs/log-format.md` specifies.
 fn encode_description(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
-    let BackupInfo { cluster, engine, service, index, log_time, taken_at, .. } = info;
+    let BackupInfo {
+        cluster,
+        engine,
+        service,
+        index,
+        log_time,
+        taken_at,
+        ..
+    } = info;
     let mut out = BytesMut::new();
     for number in [index.0, log_time.0, taken_at.0, info.state_bytes] {
         out.put_u64_le(number);
@@ -222,7 +269,10 @@ fn encode_description(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
     out.put_u32_le(info.version.machine);
     let service: String = service.chars().take(SERVICE_CHARS_MAX).collect();
     let texts = [cluster.as_str(), engine, &service].map(str::as_bytes);
-    for part in texts.into_iter().chain([&*info.membership.encode(), &commands.encode()]) {
+    for part in texts
+        .into_iter()
+        .chain([&*info.membership.encode(), &commands.encode()])
+    {
         out.put_u32_le(part.len() as u32);
         out.put_slice(part);
     }

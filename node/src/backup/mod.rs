@@ -82,15 +82,37 @@ impl BackupInfo {
 
 impl fmt::Display for BackupInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, engine, service, index, state_bytes, checksum, .. } = self;
-        let voters = self.membership.voters().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
-        writeln!(f, "backup of cluster {cluster} (engine {engine}), taken at {}", Utc(self.taken_at))?;
+        let Self {
+            cluster,
+            engine,
+            service,
+            index,
+            state_bytes,
+            checksum,
+            ..
+        } = self;
+        let voters = self
+            .membership
+            .voters()
+            .iter()
+            .map(NodeId::to_string)
+            .collect::<Vec<_>>()
+            .join(", ");
+        writeln!(
+            f,
+            "backup of cluster {cluster} (engine {engine}), taken at {}",
+            Utc(self.taken_at)
+        )?;
         write!(f, "holds every entry up to {index}")?;
         match self.log_time {
             LogTime::ZERO => writeln!(f, "; nothing was proposed yet")?,
             time => writeln!(f, ", the last proposed at {}", Utc(time))?,
         }
-        writeln!(f, "voters: {voters}; state machine: {service}, version {}", self.version.machine)?;
+        writeln!(
+            f,
+            "voters: {voters}; state machine: {service}, version {}",
+            self.version.machine
+        )?;
         write!(f, "state: {state_bytes} bytes; checksum: {checksum:08x}")
     }
 }
@@ -109,10 +131,16 @@ impl fmt::Display for Utc {
         let year = (day - day / 1460 + day / 36524 - day / 146_096) / 365;
         let day = day - (365 * year + year / 4 - year / 100);
         let month = (5 * day + 2) / 153;
-        let (day, month) = (day - (153 * month + 2) / 5 + 1, if month < 10 { month + 3 } else { month - 9 });
+        let (day, month) = (
+            day - (153 * month + 2) / 5 + 1,
+            if month < 10 { month + 3 } else { month - 9 },
+        );
         let year = era * 400 + year + u64::from(month <= 2);
         let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+        write!(
+            f,
+            "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z"
+        )
     }
 }
 
@@ -187,26 +215,37 @@ impl Explain for BackupError {
                 "the backup has format version {found}, and this program reads up to {supported}"
             ))
             .with_remedy("use a newer one"),
-            Self::CutOff { bytes } => Explanation::new(format!("the backup is cut off after {bytes} bytes"))
-                .with_remedy("use a complete copy"),
-            Self::Damaged { from, to } => {
-                Explanation::new(format!("the backup is damaged between byte {from} and byte {to}"))
-                    .with_remedy("use another copy")
+            Self::CutOff { bytes } => {
+                Explanation::new(format!("the backup is cut off after {bytes} bytes"))
+                    .with_remedy("use a complete copy")
             }
-            Self::Surplus { end } => {
-                Explanation::new(format!("the backup ends at byte {end}, and something else follows"))
-                    .with_remedy("use another copy")
-            }
-            Self::Foreign { what, found, expected, remedy } => {
-                Explanation::new(format!("the backup is of {what} {found}, not of {expected}"))
-                    .with_remedy(remedy)
-            }
-            Self::State { found, expected, cause } => {
-                Explanation::new(format!("{expected} cannot begin with the state that {found} had: {cause}"))
-            }
-            Self::Io { bytes, source } => {
-                Explanation::new(format!("the backup cannot be read after {bytes} bytes: {source}"))
-            }
+            Self::Damaged { from, to } => Explanation::new(format!(
+                "the backup is damaged between byte {from} and byte {to}"
+            ))
+            .with_remedy("use another copy"),
+            Self::Surplus { end } => Explanation::new(format!(
+                "the backup ends at byte {end}, and something else follows"
+            ))
+            .with_remedy("use another copy"),
+            Self::Foreign {
+                what,
+                found,
+                expected,
+                remedy,
+            } => Explanation::new(format!(
+                "the backup is of {what} {found}, not of {expected}"
+            ))
+            .with_remedy(remedy),
+            Self::State {
+                found,
+                expected,
+                cause,
+            } => Explanation::new(format!(
+                "{expected} cannot begin with the state that {found} had: {cause}"
+            )),
+            Self::Io { bytes, source } => Explanation::new(format!(
+                "the backup cannot be read after {bytes} bytes: {source}"
+            )),
             Self::Start(error) => error.explain(),
         }
     }

@@ -24,13 +24,17 @@ fn info(state_bytes: u64) -> BackupInfo {
 fn write(info: &BackupInfo, state: &[u8]) -> (Vec<u8>, u32) {
     let mut file = Vec::new();
     let written = async {
-        let mut writer = BackupWriter::begin(&mut file, info, &PayloadSchema::of::<(u64, String)>()).await?;
+        let mut writer =
+            BackupWriter::begin(&mut file, info, &PayloadSchema::of::<(u64, String)>()).await?;
         for part in state.chunks(300_000) {
             writer.append(part).await?;
         }
         writer.finish().await
     };
-    let checksum = written.now_or_never().expect("I/O in memory completes at once").unwrap();
+    let checksum = written
+        .now_or_never()
+        .expect("I/O in memory completes at once")
+        .unwrap();
     (file, checksum)
 }
 
@@ -40,7 +44,9 @@ fn state(bytes: usize, seed: u64) -> Vec<u8> {
 }
 
 fn read(file: &[u8]) -> Result<BackupInfo, BackupError> {
-    BackupInfo::read(file).now_or_never().expect("I/O in memory completes at once")
+    BackupInfo::read(file)
+        .now_or_never()
+        .expect("I/O in memory completes at once")
 }
 
 /// A state of 2 full chunks and a partial chunk.
@@ -67,8 +73,13 @@ fn read_flipped_bit_fails_with_position() {
     let (mut file, _) = write(&info(BYTES as u64), &state(BYTES, 1));
     let start = file.len() - BYTES;
     let mut prng = Prng(2);
-    let random_positions: Vec<usize> = (0..200).map(|_| prng.below(file.len() as u64) as usize).collect();
-    for at in (0..start + 20).chain(random_positions).chain(file.len() - 20..file.len()) {
+    let random_positions: Vec<usize> = (0..200)
+        .map(|_| prng.below(file.len() as u64) as usize)
+        .collect();
+    for at in (0..start + 20)
+        .chain(random_positions)
+        .chain(file.len() - 20..file.len())
+    {
         let bit = 1 << prng.below(8);
         file[at] ^= bit;
         match read(&file).expect_err("a bit was flipped") {
@@ -87,22 +98,39 @@ fn read_flipped_bit_fails_with_position() {
 fn read_truncated_or_extended_backup_fails() {
     let (mut file, _) = write(&info(BYTES as u64), &state(BYTES, 1));
     let mut prng = Prng(3);
-    let random_positions: Vec<usize> = (0..100).map(|_| prng.below(file.len() as u64) as usize).collect();
-    for len in (0..400).chain(random_positions).chain(file.len() - 20..file.len()) {
+    let random_positions: Vec<usize> = (0..100)
+        .map(|_| prng.below(file.len() as u64) as usize)
+        .collect();
+    for len in (0..400)
+        .chain(random_positions)
+        .chain(file.len() - 20..file.len())
+    {
         let error = read(&file[..len]).expect_err("the backup is truncated");
-        assert!(matches!(error, BackupError::CutOff { bytes } if bytes == len as u64), "{len}: {error}");
+        assert!(
+            matches!(error, BackupError::CutOff { bytes } if bytes == len as u64),
+            "{len}: {error}"
+        );
     }
     let complete_len = file.len() as u64;
     file.push(0);
     let error = read(&file).expect_err("a byte follows");
-    assert!(matches!(error, BackupError::Surplus { end } if end == complete_len), "{error}");
+    assert!(
+        matches!(error, BackupError::Surplus { end } if end == complete_len),
+        "{error}"
+    );
 }
 
 #[test]
 fn read_chunk_from_other_position_or_backup_fails() {
     let (info, state) = (info(BYTES as u64), state(BYTES, 1));
     let (file, _) = write(&info, &state);
-    let (later, _) = write(&BackupInfo { taken_at: LogTime(9), ..info.clone() }, &state);
+    let (later, _) = write(
+        &BackupInfo {
+            taken_at: LogTime(9),
+            ..info.clone()
+        },
+        &state,
+    );
     let stride = CHUNK_BYTES + 4;
     let first = file.len() - (BYTES + 3 * 4);
     for (from, start) in [(&file, first), (&later, first + stride)] {
@@ -110,7 +138,10 @@ fn read_chunk_from_other_position_or_backup_fails() {
         mixed[first + stride..][..stride].copy_from_slice(&from[start..][..stride]);
         let error = read(&mixed).expect_err("a chunk was replaced");
         let start = (first + stride) as u64;
-        assert!(matches!(error, BackupError::Damaged { from, .. } if from == start), "{error}");
+        assert!(
+            matches!(error, BackupError::Damaged { from, .. } if from == start),
+            "{error}"
+        );
     }
 }
 
@@ -152,18 +183,27 @@ fn read_foreign_file_or_newer_format_names_cause() {
     let crc = crc32c::crc32c(&file[..16]);
     file[16..20].copy_from_slice(&crc.to_le_bytes());
     let error = read(&file).expect_err("a later version").to_string();
-    assert!(error.contains("format version 2, and this program reads up to 1"), "{error}");
+    assert!(
+        error.contains("format version 2, and this program reads up to 1"),
+        "{error}"
+    );
 }
 
 #[test]
 fn display_shows_backup_description() {
-    let info = BackupInfo { checksum: 0xabc, ..info(17) };
+    let info = BackupInfo {
+        checksum: 0xabc,
+        ..info(17)
+    };
     let expected = "backup of cluster orders (engine raft), taken at 2026-12-24T11:33:20Z\n\
                     holds every entry up to 70, the last proposed at 2000-02-29T00:00:00Z\n\
                     voters: 1, 2, 3; state machine: orders::Orders, version 4\n\
                     state: 17 bytes; checksum: 00000abc";
     assert_eq!(info.to_string(), expected);
-    for (millis, expected) in [(0, "1970-01-01T00:00:00Z"), (4_107_542_399_000, "2100-02-28T23:59:59Z")] {
+    for (millis, expected) in [
+        (0, "1970-01-01T00:00:00Z"),
+        (4_107_542_399_000, "2100-02-28T23:59:59Z"),
+    ] {
         assert_eq!(Utc(LogTime(millis)).to_string(), expected);
     }
 }

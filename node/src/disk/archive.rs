@@ -63,9 +63,15 @@ impl Archive {
     pub(super) fn of(directory: &Path, prefix: Vec<u8>) -> io::Result<Self> {
         let (mut items, mut manifest) = (Vec::new(), Vec::new());
         list(directory, "", &mut items)?;
-        for Item { path, len, checksum } in &items {
-            manifest
-                .put_u16_le(u16::try_from(path.len()).map_err(|_| io::Error::other("a path is too long"))?);
+        for Item {
+            path,
+            len,
+            checksum,
+        } in &items
+        {
+            manifest.put_u16_le(
+                u16::try_from(path.len()).map_err(|_| io::Error::other("a path is too long"))?,
+            );
             manifest.put_slice(path.as_bytes());
             manifest.put_u64_le(*len);
             manifest.put_u32_le(*checksum);
@@ -77,17 +83,31 @@ impl Archive {
                 items.len()
             )));
         }
-        let head = [&prefix[..], ARCHIVE_MAGIC, &(manifest.len() as u32).to_le_bytes(), &manifest].concat();
+        let head = [
+            &prefix[..],
+            ARCHIVE_MAGIC,
+            &(manifest.len() as u32).to_le_bytes(),
+            &manifest,
+        ]
+        .concat();
         let mut end = head.len() as u64;
-        let files = items.into_iter().filter(|item| ![0, DIRECTORY].contains(&item.len)).map(|item| {
-            end += item.len;
-            (directory.join(item.path), end)
-        });
-        Ok(Self { files: files.collect(), head: head.into() })
+        let files = items
+            .into_iter()
+            .filter(|item| ![0, DIRECTORY].contains(&item.len))
+            .map(|item| {
+                end += item.len;
+                (directory.join(item.path), end)
+            });
+        Ok(Self {
+            files: files.collect(),
+            head: head.into(),
+        })
     }
 
     pub(super) fn len(&self) -> u64 {
-        self.files.last().map_or(self.head.len() as u64, |(_, end)| *end)
+        self.files
+            .last()
+            .map_or(self.head.len() as u64, |(_, end)| *end)
     }
 
     /// Reads up to `bytes_max` bytes at `offset`. Returns fewer bytes only at the end of the archive.
@@ -95,19 +115,29 @@ impl Archive {
         let end = offset.saturating_add(bytes_max as u64).min(self.len());
         let mut bytes = Vec::with_capacity(end.saturating_sub(offset) as usize);
         let in_head = |offset: u64| offset.min(self.head.len() as u64) as usize;
-        bytes.extend_from_slice(self.head.get(in_head(offset)..in_head(end)).unwrap_or_default());
+        bytes.extend_from_slice(
+            self.head
+                .get(in_head(offset)..in_head(end))
+                .unwrap_or_default(),
+        );
         while let position = offset + bytes.len() as u64
             && position < end
         {
             let at = self.files.partition_point(|(_, end)| *end <= position);
-            let start = at.checked_sub(1).map_or(self.head.len() as u64, |before| self.files[before].1);
+            let start = at
+                .checked_sub(1)
+                .map_or(self.head.len() as u64, |before| self.files[before].1);
             let (path, file_end) = &self.files[at];
             let wanted = end.min(*file_end) - position;
             let mut read = || {
                 let mut file = File::open(path)?;
                 file.seek(SeekFrom::Start(position - start))?;
                 let is_complete = file.take(wanted).read_to_end(&mut bytes)? as u64 == wanted;
-                if is_complete { Ok(()) } else { Err(io::Error::other("the file has changed")) }
+                if is_complete {
+                    Ok(())
+                } else {
+                    Err(io::Error::other("the file has changed"))
+                }
             };
             read().map_err(io_error("read", path))?;
         }
@@ -131,15 +161,29 @@ fn list(directory: &Path, parent: &str, items: &mut Vec<Item>) -> io::Result<()>
         let (source, path) = (directory.join(&name), format!("{parent}{name}"));
         let metadata = fs::metadata(&source).map_err(io_error("read", &source))?;
         if metadata.is_dir() {
-            items.push(Item { path: path.clone(), len: DIRECTORY, checksum: 0 });
+            items.push(Item {
+                path: path.clone(),
+                len: DIRECTORY,
+                checksum: 0,
+            });
             list(&source, &format!("{path}/"), items)?;
         } else if metadata.is_file() {
             let mut sum = crc32c::Crc32cWriter::new(io::sink());
-            let copy = |file| io::copy(&mut io::BufReader::with_capacity(256 << 10, file), &mut sum);
-            let len = File::open(&source).and_then(copy).map_err(io_error("read", &source))?;
-            items.push(Item { path, len, checksum: sum.crc32c() });
+            let copy =
+                |file| io::copy(&mut io::BufReader::with_capacity(256 << 10, file), &mut sum);
+            let len = File::open(&source)
+                .and_then(copy)
+                .map_err(io_error("read", &source))?;
+            items.push(Item {
+                path,
+                len,
+                checksum: sum.crc32c(),
+            });
         } else {
-            return Err(io::Error::other(format!("{} is neither a file nor a directory", source.display())));
+            return Err(io::Error::other(format!(
+                "{} is neither a file nor a directory",
+                source.display()
+            )));
         }
     }
     Ok(())
@@ -187,8 +231,11 @@ impl Unpacker {
 
     /// Takes the next bytes of the manifest, and returns their number.
     fn write_manifest(&mut self, mut manifest: Vec<u8>, bytes: &[u8]) -> io::Result<usize> {
-        let wanted =
-            |manifest: &[u8]| 4 + manifest.first_chunk().map_or(0, |len| u32::from_le_bytes(*len) as usize);
+        let wanted = |manifest: &[u8]| {
+            4 + manifest
+                .first_chunk()
+                .map_or(0, |len| u32::from_le_bytes(*len) as usize)
+        };
         let taken = bytes.len().min(wanted(&manifest) - manifest.len());
         manifest.extend_from_slice(&bytes[..taken]);
         if wanted(&manifest) > 4 + MANIFEST_BYTES_MAX {
@@ -199,14 +246,17 @@ impl Unpacker {
         }
         let mut rest = &manifest[4..];
         while !rest.is_empty() {
-            self.items.push_back(decode_item(&mut rest).ok_or_else(|| invalid("its manifest is malformed"))?);
+            self.items.push_back(
+                decode_item(&mut rest).ok_or_else(|| invalid("its manifest is malformed"))?,
+            );
         }
         Ok(taken)
     }
 
     /// Takes the next bytes of the current file, and returns their number.
     fn write_content(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let (Some((file, written, checksum)), Some(item)) = (&mut self.file, self.items.front()) else {
+        let (Some((file, written, checksum)), Some(item)) = (&mut self.file, self.items.front())
+        else {
             return Err(invalid("bytes are left over"));
         };
         let bytes = &bytes[..(item.len - *written).min(bytes.len() as u64) as usize];
@@ -235,7 +285,11 @@ impl Unpacker {
                     self.directories.push(path);
                 }
                 None => {
-                    self.file = Some((File::create_new(&path).map_err(io_error("create", &path))?, 0, 0));
+                    self.file = Some((
+                        File::create_new(&path).map_err(io_error("create", &path))?,
+                        0,
+                        0,
+                    ));
                     continue;
                 }
                 Some(file) if file.1 < item.len => {
@@ -243,7 +297,10 @@ impl Unpacker {
                     break;
                 }
                 Some((_, _, checksum)) if checksum != item.checksum => {
-                    return Err(invalid(&format!("the checksum of {:?} is wrong", item.path)));
+                    return Err(invalid(&format!(
+                        "the checksum of {:?} is wrong",
+                        item.path
+                    )));
                 }
                 Some((file, ..)) => wait_for_sync(self.sync.take())
                     .and_then(|()| durable::sync_all(&file))
@@ -271,15 +328,20 @@ impl Write for Unpacker {
 
 /// Returns the result of a sync in the background. The kernel reports a failed write to only 1 sync, so no result may be dropped.
 fn wait_for_sync(sync: Option<JoinHandle<io::Result<()>>>) -> io::Result<()> {
-    sync.map_or(Ok(()), |sync| sync.join().unwrap_or_else(|_| Err(io::Error::other("the sync panicked"))))
+    sync.map_or(Ok(()), |sync| {
+        sync.join()
+            .unwrap_or_else(|_| Err(io::Error::other("the sync panicked")))
+    })
 }
 
 /// Decodes an item. Returns `None` if it is cut short, or if its path leaves the directory.
 fn decode_item(from: &mut &[u8]) -> Option<Item> {
     let len = from.try_get_u16_le().ok()?;
     let path = str::from_utf8(from.split_off(..usize::from(len))?).ok()?;
-    let is_inside =
-        !path.is_empty() && Path::new(path).components().all(|part| matches!(part, Component::Normal(_)));
+    let is_inside = !path.is_empty()
+        && Path::new(path)
+            .components()
+            .all(|part| matches!(part, Component::Normal(_)));
     is_inside.then_some(())?;
     Some(Item {
         path: path.to_owned(),
@@ -289,5 +351,8 @@ fn decode_item(from: &mut &[u8]) -> Option<Item> {
 }
 
 fn invalid(problem: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("the copy of the database is invalid: {problem}"))
+    io::Error::new(
+        io::ErrorKind::InvalidData,
+        format!("the copy of the database is invalid: {problem}"),
+    )
 }

@@ -15,7 +15,9 @@ type ReadFn = dyn FnOnce(&mut RowDigest) -> Result<(), DiskError> + Send;
 
 impl DigestView {
     /// Creates a view. `read` adds each row of the view to the digest, except the node's records.
-    pub fn new(read: impl FnOnce(&mut RowDigest) -> Result<(), DiskError> + Send + 'static) -> Self {
+    pub fn new(
+        read: impl FnOnce(&mut RowDigest) -> Result<(), DiskError> + Send + 'static,
+    ) -> Self {
         Self(Box::new(read))
     }
 
@@ -46,7 +48,9 @@ impl RowDigest {
         for field in fields {
             let field = field.as_ref();
             // Writing to a digest cannot fail.
-            let _ = row.write_all(&(field.len() as u64).to_le_bytes()).and_then(|()| row.write_all(field));
+            let _ = row
+                .write_all(&(field.len() as u64).to_le_bytes())
+                .and_then(|()| row.write_all(field));
         }
         self.0 = self.0.wrapping_add(u128::from_be_bytes(row.finish()));
     }
@@ -70,6 +74,9 @@ mod tests {
         assert_eq!(digest(&[["d", "e"], ["a", "bc"]]), original);
         assert_ne!(digest(&[["ab", "c"], ["d", "e"]]), original);
         assert_ne!(digest(&[["a", "e"], ["d", "bc"]]), original);
-        assert_ne!(digest(&[["a", "bc"], ["d", "e"], ["x", "y"], ["x", "y"]]), original);
+        assert_ne!(
+            digest(&[["a", "bc"], ["d", "e"], ["x", "y"], ["x", "y"]]),
+            original
+        );
     }
 }

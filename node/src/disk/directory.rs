@@ -26,21 +26,38 @@ const SET_ASIDE: &str = "set-aside-";
 const SCRATCH: &str = "tmp-";
 
 /// Adds the operation and the path to an error.
-pub(super) fn io_error<'a>(what: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> io::Error + 'a {
-    move |error| io::Error::new(error.kind(), format!("cannot {what} {}: {error}", path.display()))
+pub(super) fn io_error<'a>(
+    what: &'static str,
+    path: &'a Path,
+) -> impl FnOnce(io::Error) -> io::Error + 'a {
+    move |error| {
+        io::Error::new(
+            error.kind(),
+            format!("cannot {what} {}: {error}", path.display()),
+        )
+    }
 }
 
 /// Creates and locks `root`, and removes the leftovers of a crash. Returns the lock, and the number of the database, if there is one.
 pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
     durable::create_directory(root, Access::OwnerOnly)?;
     let names = names_in(root)?;
-    let newest = names.iter().filter_map(|name| number_of(name, DATABASE)).max();
+    let newest = names
+        .iter()
+        .filter_map(|name| number_of(name, DATABASE))
+        .max();
     let is_own = |name: &&String| {
         *name == LOCK
             || *name == "lost+found"
-            || [SCRATCH, SET_ASIDE, "."].iter().any(|prefix| name.starts_with(prefix))
+            || [SCRATCH, SET_ASIDE, "."]
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
     };
-    if let Some(foreign) = names.iter().find(|name| !is_own(name)).filter(|_| newest.is_none()) {
+    if let Some(foreign) = names
+        .iter()
+        .find(|name| !is_own(name))
+        .filter(|_| newest.is_none())
+    {
         return Err(io::Error::other(format!(
             "{} contains {foreign:?}; use an empty directory, and pass an existing database to `OnDisk::open_with_initial`",
             root.display()
@@ -57,8 +74,12 @@ pub(super) fn open(root: &Path) -> io::Result<(File, Option<u64>)> {
     // The newest database must be durable before an older database is removed.
     durable::sync_directory(root)?;
     let names = names_in(root)?;
-    let newest = names.iter().filter_map(|name| number_of(name, DATABASE)).max();
-    let is_replaced = |name: &str| number_of(name, DATABASE).is_some_and(|number| Some(number) < newest);
+    let newest = names
+        .iter()
+        .filter_map(|name| number_of(name, DATABASE))
+        .max();
+    let is_replaced =
+        |name: &str| number_of(name, DATABASE).is_some_and(|number| Some(number) < newest);
     names
         .iter()
         .filter(|name| name.starts_with(SCRATCH) || is_replaced(name))
@@ -77,7 +98,11 @@ pub(crate) fn received(root: &Path, index: Index) -> PathBuf {
 /// Gives the database with this number a name that no node uses, and returns the new path.
 pub(super) fn set_aside(root: &Path, number: u64) -> io::Result<PathBuf> {
     let names = names_in(root)?;
-    let highest = names.iter().filter_map(|name| number_of(name, SET_ASIDE)).max().unwrap_or(0);
+    let highest = names
+        .iter()
+        .filter_map(|name| number_of(name, SET_ASIDE))
+        .max()
+        .unwrap_or(0);
     let path = root.join(format!("{SET_ASIDE}{}", highest.saturating_add(1)));
     durable::rename(&database(root, number), &path)?;
     Ok(path)
@@ -85,7 +110,8 @@ pub(super) fn set_aside(root: &Path, number: u64) -> io::Result<PathBuf> {
 
 /// Removes the received copies that a database with the durable index `applied` no longer needs.
 pub(super) fn remove_received(root: &Path, applied: Index) {
-    let is_obsolete = |name: &String| number_of(name, RECEIVED).is_some_and(|index| index <= applied.0);
+    let is_obsolete =
+        |name: &String| number_of(name, RECEIVED).is_some_and(|index| index <= applied.0);
     names_in(root)
         .unwrap_or_default()
         .into_iter()
@@ -130,18 +156,30 @@ impl OwnedDirectory {
     /// Creates an empty temporary directory in `root`. Only the owner of the process can read it.
     pub(super) fn temporary(root: &Path) -> io::Result<Self> {
         static CREATED: AtomicU64 = AtomicU64::new(0);
-        let path =
-            root.join(format!("{SCRATCH}{}-{}", std::process::id(), CREATED.fetch_add(1, Ordering::Relaxed)));
+        let path = root.join(format!(
+            "{SCRATCH}{}-{}",
+            std::process::id(),
+            CREATED.fetch_add(1, Ordering::Relaxed)
+        ));
         let mut builder = fs::DirBuilder::new();
         #[cfg(unix)]
         std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
-        builder.recursive(false).create(&path).map_err(io_error("create", &path))?;
-        Ok(Self { path, is_obsolete: AtomicBool::new(true) })
+        builder
+            .recursive(false)
+            .create(&path)
+            .map_err(io_error("create", &path))?;
+        Ok(Self {
+            path,
+            is_obsolete: AtomicBool::new(true),
+        })
     }
 
     /// Takes ownership of a directory that stays until [`make_obsolete`](Self::make_obsolete) is called.
     pub(super) const fn permanent(path: PathBuf) -> Self {
-        Self { path, is_obsolete: AtomicBool::new(false) }
+        Self {
+            path,
+            is_obsolete: AtomicBool::new(false),
+        }
     }
 
     pub(super) fn make_obsolete(&self) {

@@ -81,7 +81,10 @@ pub trait DiskStateMachine: Send + Sync + Sized + 'static {
     /// # Errors
     /// An error of the database. The comparison fails, and the node keeps running. The default always fails.
     fn digest_view(&self) -> Result<DigestView, DiskError> {
-        Err("the service's database cannot be compared; implement `DiskStateMachine::digest_view`".into())
+        Err(
+            "the service's database cannot be compared; implement `DiskStateMachine::digest_view`"
+                .into(),
+        )
     }
 
     /// Returns the earliest timer of the state. See [`StateMachine::next_timer`](consensus_api::StateMachine::next_timer).
@@ -169,7 +172,9 @@ impl<D: DiskStateMachine> ApplyBatch<'_, D> {
 
 impl<D: DiskStateMachine> fmt::Debug for ApplyBatch<'_, D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ApplyBatch").field("version", &self.version).finish_non_exhaustive()
+        f.debug_struct("ApplyBatch")
+            .field("version", &self.version)
+            .finish_non_exhaustive()
     }
 }
 

@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use consensus_api::database::{Database, DigestFn, ExportFn, LastError, Records, Transaction};
 use consensus_api::internal::lock;
-use consensus_api::{ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine};
+use consensus_api::{
+    ApplyContext, Failure, Index, LogTime, Member, Queryable, Snapshot, StateMachine,
+};
 
 use crate::disk::archive::Archive;
 use crate::disk::directory::{self, OwnedDirectory};
@@ -76,7 +78,10 @@ impl<D: DiskStateMachine> OnDisk<D> {
     }
 
     fn of_store(store: Store<D>) -> Self {
-        Self { current: store.current(), store: Arc::new(store) }
+        Self {
+            current: store.current(),
+            store: Arc::new(store),
+        }
     }
 }
 
@@ -90,7 +95,9 @@ impl<D> Deref for OnDisk<D> {
 
 impl<D> fmt::Debug for OnDisk<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("OnDisk").field(&self.current.directory.path()).finish()
+        f.debug_tuple("OnDisk")
+            .field(&self.current.directory.path())
+            .finish()
     }
 }
 
@@ -112,7 +119,10 @@ impl<D: DiskStateMachine> StateMachine for OnDisk<D> {
     }
 
     fn snapshot(&self) -> DiskSnapshot {
-        DiskSnapshot { export: Handle(self.store.clone()).export(), root: self.store.files.root.clone() }
+        DiskSnapshot {
+            export: Handle(self.store.clone()).export(),
+            root: self.store.files.root.clone(),
+        }
     }
 
     fn restore(&mut self, _: &mut dyn Read) -> Result<(), Failure> {
@@ -166,7 +176,9 @@ pub struct DiskSnapshot {
 impl Snapshot for DiskSnapshot {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
         let copy = OwnedDirectory::temporary(&self.root)?;
-        self.export.and_then(|export| export(copy.path())).map_err(io::Error::other)?;
+        self.export
+            .and_then(|export| export(copy.path()))
+            .map_err(io::Error::other)?;
         Archive::of(copy.path(), Vec::new())?.write_from(0, out)
     }
 }
@@ -189,7 +201,10 @@ impl<D: DiskStateMachine> Handle<D> {
 
 impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
     fn view(&self) -> OnDisk<D> {
-        OnDisk { current: self.0.current(), store: self.0.clone() }
+        OnDisk {
+            current: self.0.current(),
+            store: self.0.clone(),
+        }
     }
 
     fn initial_digest(&self) -> Option<[u8; 16]> {
@@ -205,8 +220,9 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
     }
 
     fn flush(&self, applied: Index) -> Result<(), Failure> {
-        self.call(D::flush)
-            .map_err(|Failure(cause)| Failure(format!("the database cannot be flushed: {cause}")))?;
+        self.call(D::flush).map_err(|Failure(cause)| {
+            Failure(format!("the database cannot be flushed: {cause}"))
+        })?;
         directory::remove_received(self.directory(), applied);
         Ok(())
     }
@@ -222,12 +238,18 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
         from: &mut dyn Read,
         records: Records,
     ) -> Result<(), Failure> {
-        self.0.replace(index, version, from, records).map_err(|error| self.0.fail(error))
+        self.0
+            .replace(index, version, from, records)
+            .map_err(|error| self.0.fail(error))
     }
 
     fn export(&self) -> Result<ExportFn, Failure> {
         let (export, view) = (self.call(D::export)?, self.view());
-        Ok(Box::new(move |directory| export.copy_to(directory).map_err(|error| view.store.fail(error))))
+        Ok(Box::new(move |directory| {
+            export
+                .copy_to(directory)
+                .map_err(|error| view.store.fail(error))
+        }))
     }
 
     fn digest_view(&self) -> Result<DigestFn, Failure> {

@@ -12,7 +12,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use consensus_api::database::ExportFn;
 use consensus_api::{
-    SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError,
+    SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
+    StorageError,
 };
 use futures::future::BoxFuture;
 use replica::SnapshotHeader;
@@ -63,8 +64,10 @@ async fn run<T: Send + 'static>(
     root: &Path,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, StorageError> {
-    let done =
-        pool.call(work).await.unwrap_or_else(|panic| Err(io::Error::other(format!("it panicked: {panic}"))));
+    let done = pool
+        .call(work)
+        .await
+        .unwrap_or_else(|panic| Err(io::Error::other(format!("it panicked: {panic}"))));
     done.map_err(StorageError::io("cannot copy the database in", root))
 }
 
@@ -76,7 +79,11 @@ impl DiskSnapshots {
         take_view: TakeView,
     ) -> Self {
         Self {
-            context: Context { checkpoints, root: root.into(), pool: pools.chunks },
+            context: Context {
+                checkpoints,
+                root: root.into(),
+                pool: pools.chunks,
+            },
             export_pool: pools.exports,
             take_view,
             export: futures::lock::Mutex::default(),
@@ -86,9 +93,14 @@ impl DiskSnapshots {
     /// Copies the database.
     async fn export(&self) -> Result<OnPool<Exported>, StorageError> {
         let Context { root, pool, .. } = &self.context;
-        let (view, owned_root, owned_pool) = ((self.take_view)().await, root.to_path_buf(), pool.clone());
+        let (view, owned_root, owned_pool) =
+            ((self.take_view)().await, root.to_path_buf(), pool.clone());
         let copy = move || {
-            let View { mark, prefix, export } = view.map_err(io::Error::other)?;
+            let View {
+                mark,
+                prefix,
+                export,
+            } = view.map_err(io::Error::other)?;
             let directory = OwnedDirectory::temporary(&owned_root)?;
             export(directory.path()).map_err(io::Error::other)?;
             let archive = Archive::of(directory.path(), prefix)?;
@@ -97,7 +109,14 @@ impl DiskSnapshots {
                 bytes = archive.len(),
                 "exported the database for a transfer or a backup"
             );
-            Ok(OnPool::new(Exported { mark, archive, directory }, owned_pool))
+            Ok(OnPool::new(
+                Exported {
+                    mark,
+                    archive,
+                    directory,
+                },
+                owned_pool,
+            ))
         };
         run(&self.export_pool, root, copy).await
     }
@@ -107,14 +126,28 @@ impl DiskSnapshots {
 impl SnapshotStorage for DiskSnapshots {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let (context, mark) = (self.context.clone(), mark.clone());
-        Ok(Box::new(Receiver { context, mark, len: 0, prefix: Vec::new(), body: None }))
+        Ok(Box::new(Receiver {
+            context,
+            mark,
+            len: 0,
+            prefix: Vec::new(),
+            body: None,
+        }))
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         let mut shared = self.export.lock().await;
         // The log may lack the entries between an older export and the checkpoint.
-        let checkpoint = self.context.checkpoints.latest().await?.map(|checkpoint| checkpoint.mark().index);
-        let export = match shared.upgrade().filter(|export| Some(export.mark.index) >= checkpoint) {
+        let checkpoint = self
+            .context
+            .checkpoints
+            .latest()
+            .await?
+            .map(|checkpoint| checkpoint.mark().index);
+        let export = match shared
+            .upgrade()
+            .filter(|export| Some(export.mark.index) >= checkpoint)
+        {
             Some(export) => export,
             None => Arc::new(self.export().await?),
         };
@@ -144,7 +177,10 @@ impl SnapshotReader for ExportReader {
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let export = self.0.clone();
-        run(&self.0.pool, self.0.directory.path(), move || export.archive.read_at(offset, bytes_max)).await
+        run(&self.0.pool, self.0.directory.path(), move || {
+            export.archive.read_at(offset, bytes_max)
+        })
+        .await
     }
 }
 
@@ -168,7 +204,8 @@ enum Body {
 impl Receiver {
     /// Chooses the destination, once the magic has arrived.
     async fn begin_body(&mut self) -> Result<Option<Body>, StorageError> {
-        let len = SnapshotHeader::len_with_sessions(&self.prefix).and_then(|len| usize::try_from(len).ok());
+        let len = SnapshotHeader::len_with_sessions(&self.prefix)
+            .and_then(|len| usize::try_from(len).ok());
         let magic = len.and_then(|len| self.prefix.get(len..)?.get(..MAGIC_BYTES));
         match len.zip(magic) {
             None if self.prefix.len() < PREFIX_BYTES_MAX => Ok(None),
@@ -188,8 +225,13 @@ impl Receiver {
         mut unpacker: OnPool<Unpacker>,
         chunk: Bytes,
     ) -> Result<OnPool<Unpacker>, StorageError> {
-        let write =
-            move || unpacker.value.iter_mut().try_for_each(|it| it.write_all(&chunk)).map(|()| unpacker);
+        let write = move || {
+            unpacker
+                .value
+                .iter_mut()
+                .try_for_each(|it| it.write_all(&chunk))
+                .map(|()| unpacker)
+        };
         run(&self.context.pool, &self.context.root, write).await
     }
 
@@ -213,9 +255,10 @@ impl SnapshotWriter for Receiver {
         self.len += chunk.len() as u64;
         self.body = match self.body.take() {
             Some(Body::Files(unpacker)) => Some(Body::Files(self.unpack(unpacker, chunk).await?)),
-            Some(Body::Plain(mut writer)) => {
-                writer.append(chunk).await.map(|()| Some(Body::Plain(writer)))?
-            }
+            Some(Body::Plain(mut writer)) => writer
+                .append(chunk)
+                .await
+                .map(|()| Some(Body::Plain(writer)))?,
             None => {
                 self.prefix.extend_from_slice(&chunk);
                 self.begin_body().await?
@@ -230,8 +273,12 @@ impl SnapshotWriter for Receiver {
             Some(Body::Files(mut unpacker)) => {
                 // The files must be durable under their final name before the checkpoint refers to them.
                 let path = directory::received(&self.context.root, self.mark.index);
-                let keep =
-                    move || unpacker.value.take().map_or(Ok(()), |unpacker| keep_received(unpacker, path));
+                let keep = move || {
+                    unpacker
+                        .value
+                        .take()
+                        .map_or(Ok(()), |unpacker| keep_received(unpacker, path))
+                };
                 run(&self.context.pool, &self.context.root, keep).await?;
                 self.prefix.extend_from_slice(CHECKPOINT_MAGIC);
             }
@@ -261,7 +308,10 @@ struct OnPool<T: Send + 'static> {
 
 impl<T: Send + 'static> OnPool<T> {
     const fn new(value: T, pool: Arc<Pool>) -> Self {
-        Self { value: Some(value), pool }
+        Self {
+            value: Some(value),
+            pool,
+        }
     }
 }
 
@@ -269,7 +319,9 @@ impl Deref for OnPool<Exported> {
     type Target = Exported;
 
     fn deref(&self) -> &Exported {
-        self.value.as_ref().expect("an export is taken only in `drop`")
+        self.value
+            .as_ref()
+            .expect("an export is taken only in `drop`")
     }
 }
 

@@ -45,10 +45,18 @@ pub(super) struct Files<D> {
 
 impl<D: DiskStateMachine> Store<D> {
     /// Opens the newest database in `root`. Creates it first, empty or as a copy of `initial`, if it has no entries yet.
-    pub(super) fn open(root: &Path, initial: Option<&Path>, open: Box<OpenFn<D>>) -> Result<Self, DiskError> {
+    pub(super) fn open(
+        root: &Path,
+        initial: Option<&Path>,
+        open: Box<OpenFn<D>>,
+    ) -> Result<Self, DiskError> {
         let root = std::path::absolute(root)?;
         let (lock, newest) = directory::open(&root)?;
-        let files = Files { root, open, _lock: lock };
+        let files = Files {
+            root,
+            open,
+            _lock: lock,
+        };
         let existing = match newest {
             Some(number) => files.open_or_set_aside(number)?,
             None => None,
@@ -57,13 +65,25 @@ impl<D: DiskStateMachine> Store<D> {
             (Some(current), None) => current,
             (Some(current), _) if current.database.record(FIRST_RECORD_KEY)?.is_some() => current,
             // The operator has deleted the initial files, after they were copied.
-            (Some(current), Some(initial)) if current.initial_digest.is_some() && is_gone(initial) => current,
-            (current, Some(initial)) => files.create_from(initial, current)?,
-            (None, None) => {
-                files.install(OwnedDirectory::temporary(&files.root)?.path(), 1, None, 0, Records::new())?
+            (Some(current), Some(initial))
+                if current.initial_digest.is_some() && is_gone(initial) =>
+            {
+                current
             }
+            (current, Some(initial)) => files.create_from(initial, current)?,
+            (None, None) => files.install(
+                OwnedDirectory::temporary(&files.root)?.path(),
+                1,
+                None,
+                0,
+                Records::new(),
+            )?,
         };
-        Ok(Self { current: Mutex::new(Arc::new(current)), files, last_error: Arc::default() })
+        Ok(Self {
+            current: Mutex::new(Arc::new(current)),
+            files,
+            last_error: Arc::default(),
+        })
     }
 
     pub(super) fn current(&self) -> Arc<Opened<D>> {
@@ -95,7 +115,10 @@ impl<D: DiskStateMachine> Store<D> {
             OwnedDirectory::permanent(received)
         } else if magic == ARCHIVE_MAGIC {
             let mut unpacker = Unpacker::new(root)?;
-            io::copy(&mut io::BufReader::with_capacity(256 << 10, from), &mut unpacker)?;
+            io::copy(
+                &mut io::BufReader::with_capacity(256 << 10, from),
+                &mut unpacker,
+            )?;
             unpacker.finish()?
         } else {
             let staged = OwnedDirectory::temporary(root)?;
@@ -105,8 +128,13 @@ impl<D: DiskStateMachine> Store<D> {
             staged
         };
         let replaced = self.current();
-        *lock(&self.current) =
-            Arc::new(self.files.install(staged.path(), replaced.number + 1, None, version, records)?);
+        *lock(&self.current) = Arc::new(self.files.install(
+            staged.path(),
+            replaced.number + 1,
+            None,
+            version,
+            records,
+        )?);
         replaced.directory.make_obsolete();
         directory::remove_received(root, index);
         tracing::info!(index = index.0, "replaced the database with a snapshot");
@@ -130,16 +158,35 @@ impl<D: DiskStateMachine> Files<D> {
     fn open(&self, number: u64) -> Result<Option<Opened<D>>, DiskError> {
         let path = directory::database(&self.root, number);
         let database = (self.open)(&path)?;
-        let Some(origin) = database.record(ORIGIN_KEY)? else { return Ok(None) };
+        let Some(origin) = database.record(ORIGIN_KEY)? else {
+            return Ok(None);
+        };
         let initial_digest = origin.get(1..).and_then(<[u8]>::first_chunk).copied();
-        Ok(Some(Opened { database, initial_digest, number, directory: OwnedDirectory::permanent(path) }))
+        Ok(Some(Opened {
+            database,
+            initial_digest,
+            number,
+            directory: OwnedDirectory::permanent(path),
+        }))
     }
 
     /// Returns a database with the files of `initial`. `current` has no entries, and is kept if it was created from the same files.
-    fn create_from(&self, initial: &Path, current: Option<Opened<D>>) -> Result<Opened<D>, DiskError> {
-        if initial.is_file() || is_gone(initial) || self.root.starts_with(std::path::absolute(initial)?) {
-            let remedy = "pass a separate directory that contains only the files of the closed database";
-            return Err(format!("{} cannot be the initial database; {remedy}", initial.display()).into());
+    fn create_from(
+        &self,
+        initial: &Path,
+        current: Option<Opened<D>>,
+    ) -> Result<Opened<D>, DiskError> {
+        if initial.is_file()
+            || is_gone(initial)
+            || self.root.starts_with(std::path::absolute(initial)?)
+        {
+            let remedy =
+                "pass a separate directory that contains only the files of the closed database";
+            return Err(format!(
+                "{} cannot be the initial database; {remedy}",
+                initial.display()
+            )
+            .into());
         }
         let mut copy = DigestingUnpacker(Digesting::new(()), Unpacker::new(&self.root)?);
         Archive::of(initial, Vec::new())?.write_from(MAGIC_BYTES as u64, &mut copy)?;
@@ -180,14 +227,20 @@ impl<D: DiskStateMachine> Files<D> {
         version: u32,
         mut records: Records,
     ) -> Result<Opened<D>, DiskError> {
-        records.push((ORIGIN_KEY, std::iter::once(1).chain(digest.into_iter().flatten()).collect()));
+        records.push((
+            ORIGIN_KEY,
+            std::iter::once(1)
+                .chain(digest.into_iter().flatten())
+                .collect(),
+        ));
         let database = self.store_records(staged, version, &records)?;
         for (key, value) in &records {
             if database.record(*key)?.as_ref() != Some(value) {
                 let remedy = "`DiskStateMachine::apply` must store and commit each record, and `record` must return it";
-                return Err(
-                    format!("the database does not return record {key} as it was stored; {remedy}").into()
-                );
+                return Err(format!(
+                    "the database does not return record {key} as it was stored; {remedy}"
+                )
+                .into());
             }
         }
         drop(database);
@@ -215,8 +268,10 @@ pub(crate) fn lacks_entries(root: &Path, index: Index) -> String {
 
 /// Returns whether `directory` is missing or empty.
 fn is_gone(directory: &Path) -> bool {
-    directory::names_in(directory)
-        .map_or_else(|error| error.kind() == io::ErrorKind::NotFound, |names| names.is_empty())
+    directory::names_in(directory).map_or_else(
+        |error| error.kind() == io::ErrorKind::NotFound,
+        |names| names.is_empty(),
+    )
 }
 
 /// Runs a transaction in `database`.
@@ -225,7 +280,10 @@ pub(super) fn commit<D: DiskStateMachine>(
     version: u32,
     transaction: Transaction<'_, OnDisk<D>>,
 ) -> Result<(), DiskError> {
-    database.apply(ApplyBatch { version, transaction })
+    database.apply(ApplyBatch {
+        version,
+        transaction,
+    })
 }
 
 /// Unpacks an archive, and computes its digest.

@@ -7,9 +7,18 @@ use crate::driver::Driver;
 
 impl<E: Engine> Driver<E> {
     /// Returns `admin_request` with its addresses validated and normalized by the transport.
-    pub(crate) fn check_addresses(&self, admin_request: AdminRequest) -> Result<AdminRequest, Error> {
-        let checked = check(admin_request, self.replica.engine().membership(), &*self.transport);
-        checked.map_err(|error| Error::Refused { reason: error.to_string() })
+    pub(crate) fn check_addresses(
+        &self,
+        admin_request: AdminRequest,
+    ) -> Result<AdminRequest, Error> {
+        let checked = check(
+            admin_request,
+            self.replica.engine().membership(),
+            &*self.transport,
+        );
+        checked.map_err(|error| Error::Refused {
+            reason: error.to_string(),
+        })
     }
 }
 
@@ -20,12 +29,14 @@ fn check(
     transport: &dyn Transport,
 ) -> Result<AdminRequest, TransportError> {
     Ok(match admin_request {
-        AdminRequest::AddLearner { node, address } => {
-            AdminRequest::AddLearner { node, address: transport.check_address(&address)? }
-        }
-        AdminRequest::SetAddress { node, address } => {
-            AdminRequest::SetAddress { node, address: transport.check_address(&address)? }
-        }
+        AdminRequest::AddLearner { node, address } => AdminRequest::AddLearner {
+            node,
+            address: transport.check_address(&address)?,
+        },
+        AdminRequest::SetAddress { node, address } => AdminRequest::SetAddress {
+            node,
+            address: transport.check_address(&address)?,
+        },
         AdminRequest::Replace { mut membership } => {
             // Addresses that are already in the log are not checked again.
             let new: Vec<_> = membership

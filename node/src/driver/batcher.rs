@@ -35,11 +35,20 @@ struct Wait {
 
 impl Batcher {
     pub(super) const fn new(delay_max: Duration) -> Self {
-        Self { follows_write: false, is_log_async: false, delay_max, wait: None }
+        Self {
+            follows_write: false,
+            is_log_async: false,
+            delay_max,
+            wait: None,
+        }
     }
 
     /// Returns whether the `queued` requests wait for another pass of the runtime.
-    pub(super) fn should_wait(&mut self, queued: impl FnOnce() -> usize, now: impl FnOnce() -> Time) -> bool {
+    pub(super) fn should_wait(
+        &mut self,
+        queued: impl FnOnce() -> usize,
+        now: impl FnOnce() -> Time,
+    ) -> bool {
         let wait = self.wait.take();
         if !(self.follows_write && (self.is_log_async || wait.is_some())) {
             return false;
@@ -61,7 +70,11 @@ mod tests {
     const DELAY_MAX: Duration = Duration::from_millis(5);
 
     fn after_write(delay_max: Duration) -> Batcher {
-        Batcher { follows_write: true, is_log_async: true, ..Batcher::new(delay_max) }
+        Batcher {
+            follows_write: true,
+            is_log_async: true,
+            ..Batcher::new(delay_max)
+        }
     }
 
     /// Returns the size of the batch, if each pass of the runtime takes `pass` and adds the next number in `added`.
@@ -80,17 +93,38 @@ mod tests {
     fn writes_several_per_pass_wait_up_to_the_limits() {
         let mut batcher = after_write(DELAY_MAX);
         assert_eq!(batch_size(&mut batcher, Duration::ZERO, &[3, 50]), 3);
-        assert_eq!(batch_size(&mut batcher, Duration::ZERO, &[4, 50, 4, 3, 50]), 61);
-        assert_eq!(batch_size(&mut batcher, Duration::ZERO, &[200, 55, 4, 50]), 259, "the limit of requests");
-        assert_eq!(batch_size(&mut batcher, DELAY_MAX / 2, &[10; 9]), 30, "the limit of time");
-        assert_eq!(batch_size(&mut batcher, DELAY_MAX / 2, &[10; 9]), 30, "each wait has its own deadline");
+        assert_eq!(
+            batch_size(&mut batcher, Duration::ZERO, &[4, 50, 4, 3, 50]),
+            61
+        );
+        assert_eq!(
+            batch_size(&mut batcher, Duration::ZERO, &[200, 55, 4, 50]),
+            259,
+            "the limit of requests"
+        );
+        assert_eq!(
+            batch_size(&mut batcher, DELAY_MAX / 2, &[10; 9]),
+            30,
+            "the limit of time"
+        );
+        assert_eq!(
+            batch_size(&mut batcher, DELAY_MAX / 2, &[10; 9]),
+            30,
+            "each wait has its own deadline"
+        );
     }
 
     #[test]
     fn requests_after_read_or_memory_write_or_with_zero_delay_do_not_wait() {
         for mut batcher in [
-            Batcher { follows_write: false, ..after_write(DELAY_MAX) },
-            Batcher { is_log_async: false, ..after_write(DELAY_MAX) },
+            Batcher {
+                follows_write: false,
+                ..after_write(DELAY_MAX)
+            },
+            Batcher {
+                is_log_async: false,
+                ..after_write(DELAY_MAX)
+            },
             after_write(Duration::ZERO),
         ] {
             assert_eq!(batch_size(&mut batcher, Duration::ZERO, &[50, 50]), 50);

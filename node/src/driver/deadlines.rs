@@ -51,17 +51,32 @@ impl Expire for Mutex<Option<ReadTicket>> {
 impl Deadlines {
     /// Replaces the tickets of an entry with a single ticket that forwards the responses to them.
     pub(crate) fn share_entry(&mut self, work: &mut ApplyWork<ProposalTicket>) {
-        let ApplyWork::Entry { entry, tickets } = work else { return };
-        let Some(permit) = Permit::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.permit))
-        else {
+        let ApplyWork::Entry { entry, tickets } = work else {
             return;
         };
-        let deadline = tickets.as_mut_slice().first().map_or(Time::MAX, |ticket| ticket.deadline);
+        let Some(permit) = Permit::merged(
+            tickets
+                .as_mut_slice()
+                .iter_mut()
+                .map(|ticket| &mut ticket.permit),
+        ) else {
+            return;
+        };
+        let deadline = tickets
+            .as_mut_slice()
+            .first()
+            .map_or(Time::MAX, |ticket| ticket.deadline);
         let own_tickets = std::mem::replace(tickets, Tickets::new(0, Vec::new()));
         let responder = Arc::new(Mutex::new(Responder::new(entry.index, own_tickets)));
         self.push(Arc::downgrade(&responder) as _, deadline);
-        *tickets =
-            Tickets::new(0, vec![ProposalTicket { waiter: Waiter::Shared(responder), permit, deadline }]);
+        *tickets = Tickets::new(
+            0,
+            vec![ProposalTicket {
+                waiter: Waiter::Shared(responder),
+                permit,
+                deadline,
+            }],
+        );
     }
 
     /// Returns a function that takes the read, unless the read has timed out before.
@@ -83,7 +98,11 @@ impl Deadlines {
             (Some(read), Err(error)) => read.fail(error),
             (None, _) => {}
         }));
-        ReadTicket { read: run, permit, deadline: Time::MAX }
+        ReadTicket {
+            read: run,
+            permit,
+            deadline: Time::MAX,
+        }
     }
 
     fn push(&mut self, pending: Weak<dyn Expire>, deadline: Time) {
@@ -93,13 +112,21 @@ impl Deadlines {
 
     /// Returns the time at which [`expire`](Self::expire) may have work.
     pub(crate) fn deadline(&self) -> Time {
-        if self.pending.is_empty() { Time::MAX } else { self.next }
+        if self.pending.is_empty() {
+            Time::MAX
+        } else {
+            self.next
+        }
     }
 
     /// Forgets the completed requests, and fails the requests whose deadline has passed. `timeout` is the request timeout.
     #[inline]
     pub(crate) fn expire(&mut self, now: Time, timeout: Duration) {
-        while self.pending.front().is_some_and(|pending| pending.strong_count() == 0) {
+        while self
+            .pending
+            .front()
+            .is_some_and(|pending| pending.strong_count() == 0)
+        {
             self.pending.pop_front();
         }
         if now < self.deadline() {
@@ -107,7 +134,9 @@ impl Deadlines {
         }
         let mut next = Time::MAX;
         self.pending.retain(|pending| {
-            let deadline = pending.upgrade().map_or(Time::MAX, |pending| pending.expire(now, timeout));
+            let deadline = pending
+                .upgrade()
+                .map_or(Time::MAX, |pending| pending.expire(now, timeout));
             next = next.min(deadline);
             deadline < Time::MAX
         });

@@ -21,10 +21,13 @@ impl<E: Engine> Driver<E> {
 
     /// Submits the next batch to the log. Returns whether the log reported a result at once, as a log in memory does.
     fn write(&mut self, now: &mut Time) -> bool {
-        let Some((seq, batch)) = self.replica.direct_outputs().write.take() else { return false };
+        let Some((seq, batch)) = self.replica.direct_outputs().write.take() else {
+            return false;
+        };
         self.metrics.write_began(seq, *now);
         if let Err(error) = self.log.submit(seq, batch) {
-            self.replica.stop(format!("the log could not be written: {error}"));
+            self.replica
+                .stop(format!("the log could not be written: {error}"));
             return true;
         }
         if self.replica.is_writing() {
@@ -47,7 +50,9 @@ impl<E: Engine> Driver<E> {
         let works = &mut self.replica.direct_outputs().apply;
         if !works.is_empty() {
             if !self.worker.is_inline() {
-                works.iter_mut().for_each(|work| self.deadlines.share_entry(work));
+                works
+                    .iter_mut()
+                    .for_each(|work| self.deadlines.share_entry(work));
             }
             is_alive &= self.worker.apply(works, &mut self.inputs.feedback);
         }
@@ -57,7 +62,8 @@ impl<E: Engine> Driver<E> {
             is_alive &= reads.is_empty() || self.worker.read(reads, &mut self.inputs.feedback);
         }
         if !is_alive {
-            self.replica.stop("the thread of its state machine is gone".to_owned());
+            self.replica
+                .stop("the thread of its state machine is gone".to_owned());
         }
         let has_reports = !self.inputs.feedback.is_empty();
         if has_reports {
@@ -87,12 +93,20 @@ impl<E: Engine> Driver<E> {
             match action {
                 // The caller may have stopped waiting.
                 Action::AnswerAdmin(ticket, result) => {
-                    let _ = self.admin_requests.remove(&ticket).map(|sender| sender.send(result));
+                    let _ = self
+                        .admin_requests
+                        .remove(&ticket)
+                        .map(|sender| sender.send(result));
                 }
                 Action::AnswerSnapshot(ticket, result) => {
-                    let _ = self.snapshots.remove(&ticket).map(|sender| sender.send(result));
+                    let _ = self
+                        .snapshots
+                        .remove(&ticket)
+                        .map(|sender| sender.send(result));
                 }
-                Action::SetAddress(node, Some(address)) => self.transport.set_address(node, &address),
+                Action::SetAddress(node, Some(address)) => {
+                    self.transport.set_address(node, &address)
+                }
                 Action::SetAddress(node, None) => self.transport.forget(node),
                 Action::SetStore(node, store) => self.transport.set_store(node, store),
                 Action::Load(load) => {
@@ -103,7 +117,9 @@ impl<E: Engine> Driver<E> {
                     }));
                 }
                 Action::ReadChunk(read) => self.request_snapshot_io(now, ChunkRequest::Read(read)),
-                Action::WriteChunk(write) => self.request_snapshot_io(now, ChunkRequest::Write(write)),
+                Action::WriteChunk(write) => {
+                    self.request_snapshot_io(now, ChunkRequest::Write(write))
+                }
             }
         }
     }
@@ -112,7 +128,8 @@ impl<E: Engine> Driver<E> {
     fn request_snapshot_io(&mut self, now: Time, request: ChunkRequest) {
         let snapshot_io = self.snapshot_io.get_or_insert_with(|| {
             let bytes_max = self.transport.frame_bytes_max() - FRAME_OVERHEAD_BYTES;
-            let (snapshot_io, reports) = SnapshotIo::spawn(self.transfer_storage.clone(), bytes_max);
+            let (snapshot_io, reports) =
+                SnapshotIo::spawn(self.transfer_storage.clone(), bytes_max);
             self.inputs.set_chunk_reports(reports);
             Box::new(snapshot_io)
         });

@@ -38,14 +38,22 @@ impl HealthMonitor {
 
     /// Returns the time at which the next check starts.
     const fn start_at(&self) -> Time {
-        if self.is_checking { Time::MAX } else { self.check_at }
+        if self.is_checking {
+            Time::MAX
+        } else {
+            self.check_at
+        }
     }
 }
 
 /// Returns the time of the periodic check after `now`. A group of a host has no periodic checks, so that it can quiesce.
 pub(super) fn next_periodic_check<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time) -> Time {
     let interval = replica.config().health_interval;
-    if interval.is_zero() || replica.is_hosted() { Time::MAX } else { now + interval }
+    if interval.is_zero() || replica.is_hosted() {
+        Time::MAX
+    } else {
+        now + interval
+    }
 }
 
 impl<E: Engine> Driver<E> {
@@ -66,7 +74,9 @@ impl<E: Engine> Driver<E> {
             // The caller may have stopped waiting.
             HealthRequest::Own(response) => drop(response.send(self.own_report(now, self.wall).1)),
             HealthRequest::AddCheck(check) => {
-                self.health.service_checks.retain(|check| check.strong_count() > 0);
+                self.health
+                    .service_checks
+                    .retain(|check| check.strong_count() > 0);
                 self.health.service_checks.push(check);
             }
         }
@@ -99,13 +109,19 @@ impl<E: Engine> Driver<E> {
         self.log.check_health(&mut findings);
         self.replica.check_state(&mut findings);
         self.transport.check_health(&mut findings);
-        self.health.service_checks.iter().filter_map(Weak::upgrade).for_each(|check| check(&mut findings));
+        self.health
+            .service_checks
+            .iter()
+            .filter_map(Weak::upgrade)
+            .for_each(|check| check(&mut findings));
         let connections = match &self.hosted {
             Some(hosted) => hosted.host_connections(),
             None => self.transport.peers(),
         };
         let mut status = status_of(&self.replica, connections);
-        status.connections.retain(|connection| status.membership.contains(connection.peer));
+        status
+            .connections
+            .retain(|connection| status.membership.contains(connection.peer));
         let mut report = self.replica.health_report(now, wall, &status, findings);
         report.address = self.transport.advertised_address();
         (status, report)

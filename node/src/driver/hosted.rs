@@ -8,9 +8,14 @@ use crate::host::hosted_group::HostedGroup;
 impl<E: Engine> Driver<E> {
     /// Passes the host's notices and host heartbeats to the replica.
     pub(super) fn take_notices(&mut self, now: Time) {
-        let Some(hosted) = &mut self.hosted else { return };
-        let has_frames =
-            self.inputs.arrivals.iter().any(|arrival| matches!(arrival, TransportEvent::Frame { .. }));
+        let Some(hosted) = &mut self.hosted else {
+            return;
+        };
+        let has_frames = self
+            .inputs
+            .arrivals
+            .iter()
+            .any(|arrival| matches!(arrival, TransportEvent::Frame { .. }));
         if hosted.before_events(&mut self.replica, now, has_frames) {
             self.begin_to_stop(now);
         }
@@ -18,7 +23,9 @@ impl<E: Engine> Driver<E> {
 
     /// Quiesces or wakes the replica. Returns whether its activity has changed.
     pub(super) fn update_quiescence(&mut self, now: Time) -> bool {
-        let Some(hosted) = &mut self.hosted else { return false };
+        let Some(hosted) = &mut self.hosted else {
+            return false;
+        };
         let before = self.replica.activity();
         hosted.review(&mut self.replica, now, self.stopping.is_some());
         before != self.replica.activity()

@@ -54,7 +54,10 @@ impl RequestReceiver {
         from_handles: mpsc::UnboundedReceiver<Request>,
         budget: Arc<Budget<Request>>,
     ) -> Self {
-        Self { from_handles, budget }
+        Self {
+            from_handles,
+            budget,
+        }
     }
 
     /// Closes the channel and the budget. Returns the requests that were queued.
@@ -105,7 +108,14 @@ impl Inputs {
 
     /// Makes all sources wake `task`.
     pub(crate) fn set_waker(&mut self, task: &Waker) {
-        let Sources { handles, transport, worker, loading, chunks, log } = &mut self.readiness;
+        let Sources {
+            handles,
+            transport,
+            worker,
+            loading,
+            chunks,
+            log,
+        } = &mut self.readiness;
         for source in [handles, transport, worker, loading, chunks, log] {
             source.set_waker(task);
         }
@@ -155,13 +165,24 @@ impl Inputs {
         }
         while self.arrivals.len() < INPUTS_MAX
             && let Some(transport) = &mut transport
-            && let Poll::Ready(arrival) = self.readiness.transport.poll(|cx| transport.poll_arrival(cx))
+            && let Poll::Ready(arrival) = self
+                .readiness
+                .transport
+                .poll(|cx| transport.poll_arrival(cx))
         {
             self.arrivals.push(arrival);
         }
-        poll_many(&mut self.from_worker, &mut self.readiness.worker, &mut self.feedback);
+        poll_many(
+            &mut self.from_worker,
+            &mut self.readiness.worker,
+            &mut self.feedback,
+        );
         if let Some(from_chunks) = &mut self.from_chunks {
-            poll_many(from_chunks, &mut self.readiness.chunks, &mut self.chunk_reports);
+            poll_many(
+                from_chunks,
+                &mut self.readiness.chunks,
+                &mut self.chunk_reports,
+            );
         }
         if let Some(loading) = &mut self.loading {
             poll_many(loading, &mut self.readiness.loading, &mut self.loaded);
@@ -189,10 +210,11 @@ impl Inputs {
             return;
         }
         let requests = &mut self.requests;
-        let items = self
-            .readiness
-            .handles
-            .poll(|cx| self.receiver.from_handles.poll_recv_many(cx, requests, INPUTS_MAX));
+        let items = self.readiness.handles.poll(|cx| {
+            self.receiver
+                .from_handles
+                .poll_recv_many(cx, requests, INPUTS_MAX)
+        });
         self.abandoned = items == Poll::Ready(0);
     }
 
@@ -204,7 +226,9 @@ impl Inputs {
     /// Closes the request channel. Returns the requests that the replica has not received.
     pub(crate) fn close(&mut self) -> Vec<Request> {
         let mut unreceived = mem::take(&mut self.requests);
-        unreceived.iter().for_each(|request| self.receiver.budget.release(request.bytes()));
+        unreceived
+            .iter()
+            .for_each(|request| self.receiver.budget.release(request.bytes()));
         unreceived.extend(self.receiver.close());
         unreceived
     }
@@ -214,13 +238,19 @@ impl Drop for RequestReceiver {
     /// Fails the queued requests of a node whose runtime was dropped.
     fn drop(&mut self) {
         for request in self.close() {
-            request.refuse(Error::Stopped { cause: RUNTIME_GONE.into() });
+            request.refuse(Error::Stopped {
+                cause: RUNTIME_GONE.into(),
+            });
         }
     }
 }
 
 /// Moves up to [`INPUTS_MAX`] ready items from a stream to `items`.
-fn poll_many<M>(from: &mut (impl Stream<Item = M> + Unpin), source: &mut Readiness, items: &mut Vec<M>) {
+fn poll_many<M>(
+    from: &mut (impl Stream<Item = M> + Unpin),
+    source: &mut Readiness,
+    items: &mut Vec<M>,
+) {
     // A closed channel is detected elsewhere. An empty `FuturesUnordered` also yields `None`, and `load` forces the next poll.
     let mut next = |cx: &mut Context<'_>| match from.poll_next_unpin(cx) {
         Poll::Ready(Some(item)) => Poll::Ready(item),
@@ -245,14 +275,22 @@ mod tests {
 
     #[test]
     fn load_without_wake_up_is_polled() {
-        let (handles, worker) = (Budget::channel(0, None), futures::channel::mpsc::unbounded());
+        let (handles, worker) = (
+            Budget::channel(0, None),
+            futures::channel::mpsc::unbounded(),
+        );
         let mut inputs = Inputs::new(RequestReceiver::new(handles.2, handles.0), worker.1);
         let mut transport = LocalNetwork::new().transport(1);
         let mut has_events = |inputs: &mut Inputs| inputs.poll(true, Some(&mut transport), None);
         for _ in 0..2 {
             assert!(!has_events(&mut inputs));
             let range = Index(1)..Index(2);
-            let load = Load { purpose: LoadPurpose::Apply, range, bytes_max: 0, epoch: 0 };
+            let load = Load {
+                purpose: LoadPurpose::Apply,
+                range,
+                bytes_max: 0,
+                epoch: 0,
+            };
             inputs.load(ready((load, Ok(Vec::new()))).boxed());
             assert!(has_events(&mut inputs));
             assert_eq!(mem::take(&mut inputs.loaded).len(), 1);

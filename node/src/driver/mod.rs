@@ -212,7 +212,8 @@ impl<E: Engine> Driver<E> {
     /// Polls all event sources. Returns whether there are new events.
     fn collect(&mut self, takes_requests: bool) -> bool {
         // A log has something to report only while it writes or waits for free space.
-        let log = (self.replica.is_writing() || self.log.room() != DiskSpace::Ample).then_some(&mut self.log);
+        let log = (self.replica.is_writing() || self.log.room() != DiskSpace::Ample)
+            .then_some(&mut self.log);
         // Backpressure: not every engine waits for this node's disk before sending more. Frames stay in the transport's bounded queue.
         let transport = (!self.replica.is_log_behind()).then_some(&mut *self.transport);
         self.inputs.poll(takes_requests, transport, log)
@@ -235,9 +236,12 @@ impl<E: Engine> Driver<E> {
         let has_changed_activity = self.update_quiescence(*now);
         self.replica.defer_commit_notice(self.stopping.is_none());
         self.stop_if_quiet(*now);
-        self.deadlines.expire(*now, self.replica.config().request_deadline);
+        self.deadlines
+            .expire(*now, self.replica.config().request_deadline);
         if let Some(snapshot_io) = &mut self.snapshot_io {
-            snapshot_io.close(*now, self.replica.applied_index(), |to| self.replica.is_sending_snapshot(to));
+            snapshot_io.close(*now, self.replica.applied_index(), |to| {
+                self.replica.is_sending_snapshot(to)
+            });
         }
         has_work || has_changed_activity
     }
@@ -249,7 +253,10 @@ impl<E: Engine> Driver<E> {
             self.publisher.publish_end(&self.replica, &cause);
             return ControlFlow::Break(());
         }
-        if self.publisher.publish_if_due(&self.replica, &*self.transport, *now) {
+        if self
+            .publisher
+            .publish_if_due(&self.replica, &*self.transport, *now)
+        {
             self.metrics.set_gauges(&self.gauges());
         }
         self.metrics.touch(*now);
@@ -258,9 +265,17 @@ impl<E: Engine> Driver<E> {
 
     /// Sets the timer to the earliest deadline. Returns whether the timer has expired.
     fn set_timer(&mut self) -> bool {
-        let host_deadline = self.hosted.as_ref().map_or(Time::MAX, HostedGroup::deadline);
-        let deadline = self.replica.deadline().min(self.deadlines.deadline()).min(self.health_deadline());
-        self.timer.poll(deadline.min(self.publisher.due()).min(host_deadline))
+        let host_deadline = self
+            .hosted
+            .as_ref()
+            .map_or(Time::MAX, HostedGroup::deadline);
+        let deadline = self
+            .replica
+            .deadline()
+            .min(self.deadlines.deadline())
+            .min(self.health_deadline());
+        self.timer
+            .poll(deadline.min(self.publisher.due()).min(host_deadline))
     }
 
     /// Ends a poll in which no work is left.
@@ -321,7 +336,8 @@ impl<E: Engine> Driver<E> {
             self.replica.arrival(now, wall, arrival);
         }
         if has_connection_changed {
-            self.replica.connections_changed(now, &self.transport.peers());
+            self.replica
+                .connections_changed(now, &self.transport.peers());
         }
         if !self.inputs.feedback.is_empty() {
             self.take_reports(now);
@@ -361,7 +377,9 @@ impl<E: Engine> Driver<E> {
         }
         if has_taken_snapshot {
             let compacted = self.replica.compacted_index();
-            self.run_on_applier(ReadFn::on_applier(move |applier| applier.log_compacted(compacted)).0);
+            self.run_on_applier(
+                ReadFn::on_applier(move |applier| applier.log_compacted(compacted)).0,
+            );
         }
     }
 
@@ -374,7 +392,8 @@ impl<E: Engine> Driver<E> {
                 true
             }
             Some(Err(error)) => {
-                self.replica.stop(format!("the log could not be written: {error}"));
+                self.replica
+                    .stop(format!("the log could not be written: {error}"));
                 true
             }
             None => false,
@@ -390,7 +409,11 @@ impl<E: Engine> Driver<E> {
         for report in self.inputs.chunk_reports.drain(..) {
             match report {
                 ChunkReport::Read { to, chunk } => self.replica.chunk_read(now, to, chunk),
-                ChunkReport::Written { from, index, offset } => {
+                ChunkReport::Written {
+                    from,
+                    index,
+                    offset,
+                } => {
                     self.replica.chunk_written(from, index, offset);
                 }
                 ChunkReport::Received { from, mark, total } => {
@@ -398,11 +421,13 @@ impl<E: Engine> Driver<E> {
                     self.replica.snapshot_received(now, from, mark, total);
                 }
                 ChunkReport::Panicked { message } => {
-                    self.replica.stop(format!("its snapshot storage panicked: {message}"));
+                    self.replica
+                        .stop(format!("its snapshot storage panicked: {message}"));
                 }
                 ChunkReport::Failed { cause } => {
-                    self.replica
-                        .note(format!("a snapshot could not be received, and is asked for again: {cause}"));
+                    self.replica.note(format!(
+                        "a snapshot could not be received, and is asked for again: {cause}"
+                    ));
                 }
             }
         }

@@ -26,7 +26,12 @@ pub(crate) struct DiskReads {
 impl DiskReads {
     pub(crate) fn new(database: Arc<dyn AnyDatabase>, pool: Arc<Pool>) -> Self {
         let (running, finished) = mpsc::channel(1);
-        Self { database, pool, running, finished }
+        Self {
+            database,
+            pool,
+            running,
+            finished,
+        }
     }
 
     /// Returns the snapshots for transfers and backups. They take their views through `requests`, and do not keep the node alive.
@@ -41,10 +46,13 @@ impl DiskReads {
             let running = running.clone();
             let (read, receiver) = ReadFn::on_applier(|applier| take_view(applier, running));
             // If the node has stopped, the request is dropped, which closes the receiver.
-            let _ = requests.upgrade().map(|requests| requests.send(Request::OnApplier(read)));
+            let _ = requests
+                .upgrade()
+                .map(|requests| requests.send(Request::OnApplier(read)));
             Box::pin(async move {
                 let view = receiver.await.map_err(|_| STOPPED.to_owned())?;
-                view.map_err(|error| error.to_string())?.map_err(|failure| failure.0)
+                view.map_err(|error| error.to_string())?
+                    .map_err(|failure| failure.0)
             })
         });
         DiskSnapshots::new(checkpoints, self.database.directory(), pools, request_view)
@@ -52,7 +60,11 @@ impl DiskReads {
 
     /// Waits for the reads and the exports in progress, because they keep the database open.
     pub(crate) async fn end(self) {
-        let Self { running, mut finished, .. } = self;
+        let Self {
+            running,
+            mut finished,
+            ..
+        } = self;
         drop(running);
         finished.recv().await;
     }
@@ -62,14 +74,24 @@ const STOPPED: &str = "the node has stopped";
 
 /// Takes a view of the database between 2 transactions. Its export holds `running`.
 fn take_view(applier: &AnyApplier, running: mpsc::WeakSender<()>) -> Result<View, Failure> {
-    let database = applier.database().ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
-    let ((mark, prefix), export) =
-        (applier.snapshot_of(()).into_prefix()?, catch_panic(|| database.export())?);
+    let database = applier
+        .database()
+        .ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
+    let ((mark, prefix), export) = (
+        applier.snapshot_of(()).into_prefix()?,
+        catch_panic(|| database.export())?,
+    );
     let export = Box::new(move |directory: &Path| {
-        let _running = running.upgrade().ok_or_else(|| Failure(STOPPED.to_owned()))?;
+        let _running = running
+            .upgrade()
+            .ok_or_else(|| Failure(STOPPED.to_owned()))?;
         export(directory)
     });
-    Ok(View { mark, prefix, export })
+    Ok(View {
+        mark,
+        prefix,
+        export,
+    })
 }
 
 impl<E: Engine> Driver<E> {
@@ -87,10 +109,14 @@ impl<E: Engine> Driver<E> {
             match (&ticket.read, &self.disk_reads) {
                 (ReadFn::Barrier(_), _) => ticket.pass_barrier(applied),
                 (ReadFn::State(_), Some(disk)) => {
-                    let (take, held) =
-                        (self.deadlines.share_read(ticket), (disk.database.clone(), disk.running.clone()));
+                    let (take, held) = (
+                        self.deadlines.share_read(ticket),
+                        (disk.database.clone(), disk.running.clone()),
+                    );
                     disk.pool.run(move || {
-                        take().into_iter().for_each(|read| read.run_on(&*held.0.view()));
+                        take()
+                            .into_iter()
+                            .for_each(|read| read.run_on(&*held.0.view()));
                         drop(held);
                     });
                 }

@@ -21,7 +21,9 @@ impl<E: Engine> Driver<E> {
     /// Returns whether this poll receives requests from their channel. If the batcher waits for more, schedules another poll.
     #[inline]
     pub(super) fn takes_requests(&mut self, cx: &mut Context<'_>) -> bool {
-        let waits = self.batcher.should_wait(|| self.inputs.requests_queued(), || self.clock.now());
+        let waits = self
+            .batcher
+            .should_wait(|| self.inputs.requests_queued(), || self.clock.now());
         if waits {
             self.metrics.batch_delayed();
             // `yield_now` schedules the next poll after the runtime has polled its sockets.
@@ -42,33 +44,59 @@ impl<E: Engine> Driver<E> {
         let deadline = now + self.replica.config().request_deadline;
         for request in requests.drain(..) {
             let issuer = &self.inputs.issuer;
-            let ticket = |waiter, bytes| ProposalTicket { waiter, permit: issuer.permit(bytes), deadline };
+            let ticket = |waiter, bytes| ProposalTicket {
+                waiter,
+                permit: issuer.permit(bytes),
+                deadline,
+            };
             match request {
-                Request::Propose { command, waiter, bytes } => {
+                Request::Propose {
+                    command,
+                    waiter,
+                    bytes,
+                } => {
                     self.metrics.proposed(1, command.len());
                     self.replica.propose(now, command, ticket(waiter, bytes));
                 }
-                Request::ProposeBatch { count, commands, waiter, bytes } => {
+                Request::ProposeBatch {
+                    count,
+                    commands,
+                    waiter,
+                    bytes,
+                } => {
                     self.metrics.proposed(count, commands.len());
-                    self.replica.propose_batch(now, count, commands, ticket(waiter, bytes));
+                    self.replica
+                        .propose_batch(now, count, commands, ticket(waiter, bytes));
                 }
-                Request::ProposeInSession { op, command, waiter, bytes } => {
+                Request::ProposeInSession {
+                    op,
+                    command,
+                    waiter,
+                    bytes,
+                } => {
                     self.metrics.proposed(1, command.len());
-                    self.replica.propose_in_session(now, *op, command, ticket(waiter, bytes));
+                    self.replica
+                        .propose_in_session(now, *op, command, ticket(waiter, bytes));
                 }
                 Request::Read { level, read, bytes } => {
                     self.metrics.read();
                     self.replica.read_at(
                         now,
                         level,
-                        ReadTicket { read, permit: issuer.permit(bytes), deadline },
+                        ReadTicket {
+                            read,
+                            permit: issuer.permit(bytes),
+                            deadline,
+                        },
                     );
                 }
                 Request::OnApplier(read) => self.run_on_applier(read),
                 // The caller may have stopped waiting.
                 Request::ReadLog { first, response } => drop(response.send(self.read_log(first))),
-                Request::Administer { admin_request, response } => match self.check_addresses(*admin_request)
-                {
+                Request::Administer {
+                    admin_request,
+                    response,
+                } => match self.check_addresses(*admin_request) {
                     Ok(admin_request) => {
                         self.ticket += 1;
                         self.admin_requests.insert(self.ticket, response);
@@ -106,7 +134,11 @@ impl<E: Engine> Driver<E> {
 
     /// Runs the node's own work on the thread of the state machine, without budget and deadline.
     pub(super) fn run_on_applier(&mut self, read: ReadFn) {
-        let ticket = ReadTicket { read, permit: self.inputs.issuer.permit(0), deadline: Time::MAX };
+        let ticket = ReadTicket {
+            read,
+            permit: self.inputs.issuer.permit(0),
+            deadline: Time::MAX,
+        };
         self.replica.direct_outputs().reads.push(ticket);
     }
 
@@ -118,15 +150,26 @@ impl<E: Engine> Driver<E> {
             AppliedEntries::Cached(entries) => Ok(Some(std::future::ready(Ok(entries)).boxed())),
             AppliedEntries::InLog(range) => {
                 let reader = self.log.reader();
-                Ok(Some(async move { reader.read(range, LOG_READ_BYTES).await }.boxed()))
+                Ok(Some(
+                    async move { reader.read(range, LOG_READ_BYTES).await }.boxed(),
+                ))
             }
         }
     }
 
     /// Returns a future that reads the end of the log.
     fn log_position(&self) -> BoxFuture<'static, Result<LogPosition, StorageError>> {
-        let (status, log) = (self.replica.standing(), (self.replica.identity().store, E::CAPABILITIES.holes));
-        LogPosition::read(log, (status.commit, status.last), self.log.reader(), self.log.snapshots()).boxed()
+        let (status, log) = (
+            self.replica.standing(),
+            (self.replica.identity().store, E::CAPABILITIES.holes),
+        );
+        LogPosition::read(
+            log,
+            (status.commit, status.last),
+            self.log.reader(),
+            self.log.snapshots(),
+        )
+        .boxed()
     }
 
     /// Begins a graceful shutdown, unless one is in progress. A leader transfers leadership first.
@@ -136,7 +179,10 @@ impl<E: Engine> Driver<E> {
             self.replica.hand_over(now);
         }
         let deadline = now + self.replica.config().request_deadline / 2;
-        self.stopping.get_or_insert(Stopping { deadline, waiting: Vec::new() })
+        self.stopping.get_or_insert(Stopping {
+            deadline,
+            waiting: Vec::new(),
+        })
     }
 
     /// During a graceful shutdown, stops the replica once nothing is in flight or the deadline has passed.

@@ -18,7 +18,10 @@ impl<E: Engine> Driver<E> {
     pub(crate) async fn run(mut self: Box<Self>) {
         let cause = loop {
             // Catch panics around a whole poll, because catching them for each message would be too slow.
-            match AssertUnwindSafe(poll_fn(|cx| self.poll(cx))).catch_unwind().await {
+            match AssertUnwindSafe(poll_fn(|cx| self.poll(cx)))
+                .catch_unwind()
+                .await
+            {
                 Ok(Exit::Quiesced) => self.shrink().await,
                 Ok(Exit::Stopped) => break self.replica.stopped().unwrap_or(SHUT_DOWN).to_owned(),
                 Err(panic) => break self.fail(&*panic),
@@ -34,12 +37,16 @@ impl<E: Engine> Driver<E> {
         for request in self.inputs.close() {
             match request {
                 Request::Stop(done) => waiting.push(done),
-                request => request.refuse(Error::Stopped { cause: cause.as_str().into() }),
+                request => request.refuse(Error::Stopped {
+                    cause: cause.as_str().into(),
+                }),
             }
         }
         // The transport of a host outlives its groups.
         if self.replica.is_rolled_back() && self.hosted.is_none() {
-            let _ = AssertUnwindSafe(self.announce_rollback()).catch_unwind().await;
+            let _ = AssertUnwindSafe(self.announce_rollback())
+                .catch_unwind()
+                .await;
         }
         let Self {
             replica,
@@ -96,8 +103,10 @@ impl<E: Engine> Driver<E> {
     /// Stops the node after a panic. The replica may be inconsistent, but its requests can still be failed. Returns the stop cause, which
     /// may be an earlier cause.
     fn fail(&mut self, panic: &(dyn Any + Send)) -> String {
-        let cause =
-            format!("a part of it panicked (storage, transport, clock or engine): {}", panic_message(panic));
+        let cause = format!(
+            "a part of it panicked (storage, transport, clock or engine): {}",
+            panic_message(panic)
+        );
         let _ = caught(|| self.replica.stop(cause.clone()));
         let _ = caught(|| self.send_failures());
         let _ = caught(|| self.execute_actions(Time::ZERO));

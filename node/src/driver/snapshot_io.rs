@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use consensus_api::{
-    IncomingSnapshot, Index, NodeId, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader, SnapshotStorage,
-    SnapshotWriter, StorageError,
+    IncomingSnapshot, Index, NodeId, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, SnapshotReader,
+    SnapshotStorage, SnapshotWriter, StorageError,
 };
 use futures::channel::mpsc::{self, UnboundedReceiver};
 use futures::future::{BoxFuture, Either};
@@ -84,7 +84,14 @@ struct Receiving {
 impl SnapshotIo {
     fn new(snapshots: Arc<dyn SnapshotStorage>, frame_bytes_max: usize) -> Self {
         let (sending, waiting, receiving) = Default::default();
-        Self { snapshots, frame_bytes_max, sending, opening: FuturesUnordered::new(), waiting, receiving }
+        Self {
+            snapshots,
+            frame_bytes_max,
+            sending,
+            opening: FuturesUnordered::new(),
+            waiting,
+            receiving,
+        }
     }
 
     /// Spawns the task, and returns its handle and its reports. The task ends when the handle is dropped.
@@ -99,13 +106,16 @@ impl SnapshotIo {
         let work = async move {
             while let Some(outcome) = chunks.next(&mut requests).await {
                 // The node may have stopped meanwhile.
-                outcome.into_iter().for_each(|outcome| drop(reporter.unbounded_send(outcome)));
+                outcome
+                    .into_iter()
+                    .for_each(|outcome| drop(reporter.unbounded_send(outcome)));
             }
         };
         let catch_panic = async move {
             if let Err(panic) = AssertUnwindSafe(work).catch_unwind().await {
-                let _ = report
-                    .unbounded_send(ChunkReport::Panicked { message: panic_message(&*panic).to_owned() });
+                let _ = report.unbounded_send(ChunkReport::Panicked {
+                    message: panic_message(&*panic).to_owned(),
+                });
             }
         };
         let task = tokio::spawn(catch_panic.in_current_span());
@@ -113,7 +123,10 @@ impl SnapshotIo {
     }
 
     /// Handles the next request or opened snapshot, and returns its report, if any. Returns `None` once the handle is dropped.
-    async fn next(&mut self, requests: &mut UnboundedReceiver<ChunkRequest>) -> Option<Option<ChunkReport>> {
+    async fn next(
+        &mut self,
+        requests: &mut UnboundedReceiver<ChunkRequest>,
+    ) -> Option<Option<ChunkReport>> {
         let event = poll_fn(|cx| match self.opening.poll_next_unpin(cx) {
             Poll::Ready(Some(opened)) => Poll::Ready(Either::Left(opened)),
             Poll::Ready(None) | Poll::Pending => requests.poll_next_unpin(cx).map(Either::Right),
@@ -122,7 +135,9 @@ impl SnapshotIo {
             Either::Left(opened) => opened,
             Either::Right(request) => return Some(self.execute(request?).await),
         };
-        let Some(read) = self.waiting.remove(&to) else { return Some(None) };
+        let Some(read) = self.waiting.remove(&to) else {
+            return Some(None);
+        };
         let chunk = match opened {
             Ok(newest) => {
                 self.sending.extend(newest.map(|newest| (to, newest)));
@@ -137,18 +152,28 @@ impl SnapshotIo {
         Some(match request {
             ChunkRequest::Read(read) => {
                 let to = read.to;
-                if self.sending.get(&to).is_none_or(|reader| Some(reader.mark().index) != read.index) {
+                if self
+                    .sending
+                    .get(&to)
+                    .is_none_or(|reader| Some(reader.mark().index) != read.index)
+                {
                     let snapshots = self.snapshots.clone();
                     self.sending.remove(&to);
                     self.waiting.insert(to, read);
-                    self.opening.push(Box::pin(async move { (to, snapshots.latest().await) }));
+                    self.opening
+                        .push(Box::pin(async move { (to, snapshots.latest().await) }));
                     return None;
                 }
-                ChunkReport::Read { to, chunk: self.read(read).await }
+                ChunkReport::Read {
+                    to,
+                    chunk: self.read(read).await,
+                }
             }
             ChunkRequest::Write(write) => match self.write(write).await {
                 Ok(report) => report,
-                Err(error) => ChunkReport::Failed { cause: error.to_string() },
+                Err(error) => ChunkReport::Failed {
+                    cause: error.to_string(),
+                },
             },
             ChunkRequest::CloseOutgoing(to) => {
                 self.sending.remove(&to);
@@ -173,25 +198,53 @@ impl SnapshotIo {
         let mark = reader.mark().clone();
         // The header of every chunk contains the membership.
         let members = mark.membership.encode().len();
-        let capacity = self.frame_bytes_max.saturating_sub(members).min(SNAPSHOT_CHUNK_BYTES_MAX);
+        let capacity = self
+            .frame_bytes_max
+            .saturating_sub(members)
+            .min(SNAPSHOT_CHUNK_BYTES_MAX);
         if capacity == 0 {
-            return Err(format!("its members take {members} bytes, and a frame has no space left for data"));
+            return Err(format!(
+                "its members take {members} bytes, and a frame has no space left for data"
+            ));
         }
-        let bytes = reader.read_at(offset, capacity).await.map_err(|error| error.to_string())?;
-        Ok(Chunk { mark, total, offset, bytes })
+        let bytes = reader
+            .read_at(offset, capacity)
+            .await
+            .map_err(|error| error.to_string())?;
+        Ok(Chunk {
+            mark,
+            total,
+            offset,
+            bytes,
+        })
     }
 
     /// Appends a chunk if it is the next chunk, and reports the length written. Makes the snapshot durable once it is complete.
     async fn write(&mut self, write: ChunkWrite) -> Result<ChunkReport, StorageError> {
         let ChunkWrite { from, store, chunk } = write;
-        let Chunk { mark, total, offset, bytes } = chunk;
+        let Chunk {
+            mark,
+            total,
+            offset,
+            bytes,
+        } = chunk;
         let index = mark.index;
-        let incoming = IncomingSnapshot { mark, store, len: total };
-        let known = self.receiving.remove(&from).filter(|receiving| receiving.incoming == incoming);
+        let incoming = IncomingSnapshot {
+            mark,
+            store,
+            len: total,
+        };
+        let known = self
+            .receiving
+            .remove(&from)
+            .filter(|receiving| receiving.incoming == incoming);
         let mut receiving = match known {
             Some(receiving) => receiving,
             // Part of the snapshot may have arrived before this node restarted.
-            None => Receiving { writer: self.snapshots.receive(&incoming).await?, incoming },
+            None => Receiving {
+                writer: self.snapshots.receive(&incoming).await?,
+                incoming,
+            },
         };
         if receiving.writer.len() == offset && bytes.len() <= SNAPSHOT_CHUNK_BYTES_MAX {
             receiving.writer.append(bytes).await?;
@@ -200,11 +253,20 @@ impl SnapshotIo {
         if written >= total {
             let Receiving { writer, incoming } = receiving;
             writer.finish().await?;
-            self.receiving.retain(|_, other| other.incoming.mark.index > index);
-            return Ok(ChunkReport::Received { from, mark: incoming.mark, total });
+            self.receiving
+                .retain(|_, other| other.incoming.mark.index > index);
+            return Ok(ChunkReport::Received {
+                from,
+                mark: incoming.mark,
+                total,
+            });
         }
         self.receiving.insert(from, receiving);
-        Ok(ChunkReport::Written { from, index, offset: written })
+        Ok(ChunkReport::Written {
+            from,
+            index,
+            offset: written,
+        })
     }
 }
 
@@ -222,14 +284,23 @@ mod tests {
 
     #[test]
     fn chunk_with_large_membership_fits_into_frame() {
-        for (count, frame_bytes_max) in [(3, 64 << 10), (200, 64 << 10), (3, 16 << 20), (300, 16 << 20)] {
+        for (count, frame_bytes_max) in [
+            (3, 64 << 10),
+            (200, 64 << 10),
+            (3, 16 << 20),
+            (300, 16 << 20),
+        ] {
             let address = "a".repeat(Membership::ADDRESS_BYTES_MAX);
             let mut membership = Membership::of_voters((0..count).map(NodeId)).unwrap();
             for id in 0..count {
                 membership = membership.with_address(NodeId(id), &address).unwrap();
             }
             let members = membership.encode().len();
-            let mark = SnapshotMark { index: Index(9), generation: Generation::ZERO, membership };
+            let mark = SnapshotMark {
+                index: Index(9),
+                generation: Generation::ZERO,
+                membership,
+            };
             let snapshots: Arc<dyn SnapshotStorage> = MemoryLog::new().snapshots().into();
             let mut writer = block_on(snapshots.begin(&mark)).unwrap();
             for _ in 0..3 {
@@ -239,7 +310,12 @@ mod tests {
             let newest = block_on(snapshots.latest()).unwrap().unwrap();
             let mut chunks = SnapshotIo::new(snapshots, frame_bytes_max - 1024);
             chunks.sending.insert(NodeId(2), newest);
-            let chunk = block_on(chunks.read(ChunkRead { to: NodeId(2), index: None, offset: 0 })).unwrap();
+            let chunk = block_on(chunks.read(ChunkRead {
+                to: NodeId(2),
+                index: None,
+                offset: 0,
+            }))
+            .unwrap();
             assert!(!chunk.bytes.is_empty());
             assert!(chunk.bytes.len() <= SNAPSHOT_CHUNK_BYTES_MAX);
             let frame = HEAD_BYTES + members + chunk.bytes.len();

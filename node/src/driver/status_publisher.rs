@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, Time, Transport};
+use consensus_api::{
+    Engine, EngineStatus, Generation, Index, NodeId, PeerConnection, Role, Time, Transport,
+};
 use replica::internal::{StopCause, log_field};
 use replica::{RUNTIME_GONE, Replica, Status, Upgrade};
 use tokio::sync::watch;
@@ -73,8 +75,15 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 impl StatusPublisher {
     /// Returns a publisher, and the receivers for the node's handles.
     pub(crate) fn new(status: Status, upgrade: Upgrade) -> (Self, SharedStatus) {
-        let details = watch::Sender::new(StatusDetails { upgrade, placement: None, engine_priority: 0 });
-        let channel = StatusChannel { status: watch::Sender::new(status), details };
+        let details = watch::Sender::new(StatusDetails {
+            upgrade,
+            placement: None,
+            engine_priority: 0,
+        });
+        let channel = StatusChannel {
+            status: watch::Sender::new(status),
+            details,
+        };
         let shared = SharedStatus::new(channel.status.subscribe(), channel.details.subscribe());
         (
             Self {
@@ -107,8 +116,9 @@ impl StatusPublisher {
         now: Time,
     ) -> bool {
         let current = StatusKey::of(replica, self.connections);
-        let Some(published) =
-            self.published.filter(|published| published.role_and_leader() == current.role_and_leader())
+        let Some(published) = self
+            .published
+            .filter(|published| published.role_and_leader() == current.role_and_leader())
         else {
             log_role(replica, now, self.published);
             self.publish(replica, transport, now, current);
@@ -117,7 +127,10 @@ impl StatusPublisher {
         self.stale = published != current;
         let is_urgent =
             published.generation() != current.generation() || published.details != current.details;
-        if self.stale && replica.is_hosted() && now < self.refresh_at && self.update_indexes(replica, current)
+        if self.stale
+            && replica.is_hosted()
+            && now < self.refresh_at
+            && self.update_indexes(replica, current)
         {
             return false;
         }
@@ -140,10 +153,22 @@ impl StatusPublisher {
     /// Updates the published status in place, if only the indexes have changed and no watcher has to be notified. Returns whether it did.
     ///
     /// A group of a host may get one write in [`PUBLISH_INTERVAL`] or fewer. A new status and a timer would then be needed for each write.
-    fn update_indexes<E: Engine, P, R>(&mut self, replica: &Replica<E, P, R>, current: StatusKey) -> bool {
-        let StatusKey { engine_status: EngineStatus { last, commit, .. }, applied, .. } = current;
+    fn update_indexes<E: Engine, P, R>(
+        &mut self,
+        replica: &Replica<E, P, R>,
+        current: StatusKey,
+    ) -> bool {
+        let StatusKey {
+            engine_status: EngineStatus { last, commit, .. },
+            applied,
+            ..
+        } = current;
         let with_indexes = |key: StatusKey| StatusKey {
-            engine_status: EngineStatus { last, commit, ..key.engine_status },
+            engine_status: EngineStatus {
+                last,
+                commit,
+                ..key.engine_status
+            },
             applied,
             ..key
         };
@@ -173,10 +198,17 @@ impl StatusPublisher {
         published: StatusKey,
     ) {
         self.next = now + PUBLISH_INTERVAL;
-        if self.published.is_none_or(|before| before.details != published.details) {
+        if self
+            .published
+            .is_none_or(|before| before.details != published.details)
+        {
             let (upgrade, placement) = (replica.upgrade(), replica.leader_placement());
             let engine_priority = replica.engine().priority();
-            self.channel.details.send_replace(StatusDetails { upgrade, placement, engine_priority });
+            self.channel.details.send_replace(StatusDetails {
+                upgrade,
+                placement,
+                engine_priority,
+            });
         }
         self.channel.set(status_of(replica, transport.peers()));
         self.published = Some(published);
@@ -186,7 +218,8 @@ impl StatusPublisher {
 
     /// Publishes the final status of a node that stops.
     pub(crate) fn publish_end<E: Engine, P, R>(&self, replica: &Replica<E, P, R>, cause: &str) {
-        self.channel.set(stopped_status(status_of(replica, Vec::new()), cause));
+        self.channel
+            .set(stopped_status(status_of(replica, Vec::new()), cause));
         log_end(replica.identity().node, cause);
     }
 
@@ -230,11 +263,26 @@ impl Drop for StatusChannel {
 
 /// Returns the status of a stopped node, which does not lead and has no connections.
 fn stopped_status(status: Status, cause: &str) -> Status {
-    let role = if status.role == Role::Peer { Role::Peer } else { Role::Follower };
-    let role = if status.role == Role::Learner { Role::Learner } else { role };
+    let role = if status.role == Role::Peer {
+        Role::Peer
+    } else {
+        Role::Follower
+    };
+    let role = if status.role == Role::Learner {
+        Role::Learner
+    } else {
+        role
+    };
     let leader = status.leader.filter(|leader| *leader != status.node);
     let (peers, connections, stopped) = (Vec::new(), Vec::new(), Some(cause.into()));
-    Status { role, leader, peers, connections, stopped, ..status }
+    Status {
+        role,
+        leader,
+        peers,
+        connections,
+        stopped,
+        ..status
+    }
 }
 
 fn log_end(node: NodeId, cause: &str) {
@@ -287,7 +335,10 @@ fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: O
     let node = log_field(replica.identity().node);
     let generation = engine_status.generation;
     let commit = engine_status.commit.0;
-    let (role, starts) = (engine_status.role.as_str(), published.is_none().then_some(true));
+    let (role, starts) = (
+        engine_status.role.as_str(),
+        published.is_none().then_some(true),
+    );
     let led = published.filter(|published| {
         published.engine_status.role == Role::Leader && engine_status.role != Role::Leader
     });

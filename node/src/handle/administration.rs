@@ -35,7 +35,11 @@ impl<S: StateMachine, D> Node<S, D> {
         node: impl Into<NodeId>,
         address: impl Into<String>,
     ) -> Result<(), Error> {
-        self.administer(AdminRequest::AddLearner { node: node.into(), address: address.into() }).await
+        self.administer(AdminRequest::AddLearner {
+            node: node.into(),
+            address: address.into(),
+        })
+        .await
     }
 
     /// Promotes a learner to a voter once its log and its state machine have caught up. Until then, quorums do not include it.
@@ -44,7 +48,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`] if the learner does not catch up. The membership is then
     /// unchanged.
     pub async fn promote(&self, node: impl Into<NodeId>) -> Result<(), Error> {
-        self.administer(AdminRequest::Promote { node: node.into() }).await
+        self.administer(AdminRequest::Promote { node: node.into() })
+            .await
     }
 
     /// Removes a voter or a learner. A removed leader transfers leadership first. The removed node keeps running, so shut it down
@@ -54,7 +59,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// As for [`add_learner`](Self::add_learner). Also [`Error::Refused`], with the unreachable voters, if no majority of the remaining
     /// voters responds.
     pub async fn remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
-        self.administer(AdminRequest::Remove { node: node.into() }).await
+        self.administer(AdminRequest::Remove { node: node.into() })
+            .await
     }
 
     /// Changes the membership to `membership`, in as many steps as needed. New voters catch up first, and the cluster stays available
@@ -76,8 +82,13 @@ impl<S: StateMachine, D> Node<S, D> {
         if !members.contains(node) {
             return self.remove(node).await; // `remove` returns the error
         }
-        let others =
-            |nodes: &[NodeId]| nodes.iter().copied().filter(|other| *other != node).collect::<Vec<_>>();
+        let others = |nodes: &[NodeId]| {
+            nodes
+                .iter()
+                .copied()
+                .filter(|other| *other != node)
+                .collect::<Vec<_>>()
+        };
         let remaining = Membership::new(others(members.voters()), [], others(members.learners()));
         self.force_membership(remaining.map_err(refused)?).await
     }
@@ -88,7 +99,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// As for [`change_membership`](Self::change_membership).
     pub async fn force_membership(&self, membership: Membership) -> Result<(), Error> {
-        self.administer(AdminRequest::forced(membership).map_err(refused)?).await
+        self.administer(AdminRequest::forced(membership).map_err(refused)?)
+            .await
     }
 
     /// Changes the address at which all nodes reach a member.
@@ -100,14 +112,20 @@ impl<S: StateMachine, D> Node<S, D> {
         node: impl Into<NodeId>,
         address: impl Into<String>,
     ) -> Result<(), Error> {
-        self.administer(AdminRequest::SetAddress { node: node.into(), address: address.into() }).await
+        self.administer(AdminRequest::SetAddress {
+            node: node.into(),
+            address: address.into(),
+        })
+        .await
     }
 
     /// Gives this node another address at which to try a member. This needs no leader. A wrong address is harmless, because the leader
     /// records an address only after the member has responded there.
     pub fn suggest_address(&self, node: impl Into<NodeId>, address: impl Into<String>) {
         // A stopped node needs no address.
-        let _ = self.shared().send(Request::SuggestAddress(node.into(), address.into()));
+        let _ = self
+            .shared()
+            .send(Request::SuggestAddress(node.into(), address.into()));
     }
 
     /// Transfers leadership to `to`, or to a member that the leader chooses. Writes wait meanwhile, for at most 1 election timeout.
@@ -151,13 +169,20 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Sends an admin request to the driver, and waits for its outcome.
     async fn administer(&self, admin_request: AdminRequest) -> Result<(), Error> {
         let (response, receiver) = oneshot::channel();
-        self.shared().send(Request::Administer { admin_request: Box::new(admin_request), response })?;
-        receiver.await.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED }))
+        self.shared().send(Request::Administer {
+            admin_request: Box::new(admin_request),
+            response,
+        })?;
+        receiver.await.unwrap_or(Err(Error::OutcomeUnknown {
+            reason: NODE_STOPPED,
+        }))
     }
 }
 
 fn refused(error: MembershipError) -> Error {
-    Error::Refused { reason: error.to_string() }
+    Error::Refused {
+        reason: error.to_string(),
+    }
 }
 
 #[cfg(test)]
@@ -178,11 +203,15 @@ mod tests {
     use crate::handle::ticket::ReadFn;
 
     /// Returns the error of a call whose request the node drops after a panic, before it publishes the cause.
-    fn error_of<A, F: Future<Output = Result<A, Error>>>(ask: impl FnOnce(Node<Idle>) -> F) -> Error {
+    fn error_of<A, F: Future<Output = Result<A, Error>>>(
+        ask: impl FnOnce(Node<Idle>) -> F,
+    ) -> Error {
         let config = NodeConfig::default();
         let (budget, requests, mut receiver) = Budget::channel(config.request_bytes_max, None);
         let (publisher, status) = StatusPublisher::new(follower(), Upgrade::default());
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
         let resources = Resources {
             snapshots: Weak::<NoSnapshots>::new(),
             clock: std::sync::Arc::new(crate::SystemClock::new()),
@@ -201,9 +230,15 @@ mod tests {
         );
         let mut response = pin!(ask(Node::new(shared)));
         loop {
-            assert!(response.as_mut().now_or_never().is_none(), "the node has not ended yet");
+            assert!(
+                response.as_mut().now_or_never().is_none(),
+                "the node has not ended yet"
+            );
             match receiver.try_recv().ok() {
-                Some(Request::Read { read: ReadFn::Barrier(sender), .. }) => {
+                Some(Request::Read {
+                    read: ReadFn::Barrier(sender),
+                    ..
+                }) => {
                     drop(sender.send(Ok(Index::ZERO)));
                 }
                 Some(request) => drop(request),
@@ -211,12 +246,18 @@ mod tests {
             }
         }
         publisher.end("the disk panicked");
-        response.now_or_never().expect("the node has ended").err().expect("the request fails")
+        response
+            .now_or_never()
+            .expect("the node has ended")
+            .err()
+            .expect("the request fails")
     }
 
     #[test]
     fn request_to_stopping_node_fails_with_cause() {
-        let ended = Error::Stopped { cause: "the disk panicked".into() };
+        let ended = Error::Stopped {
+            cause: "the disk panicked".into(),
+        };
         assert_eq!(error_of(async |node| node.members().await), ended);
         assert_eq!(error_of(async |node| node.take_snapshot().await), ended);
     }

@@ -4,7 +4,9 @@ use std::io;
 use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
-use consensus_api::{Clock, Error, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError};
+use consensus_api::{
+    Clock, Error, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, StateMachine, StorageError,
+};
 use futures::FutureExt;
 use replica::{ReadLevel, SnapshotHeader, panic_message};
 use tokio::io::AsyncWrite;
@@ -47,9 +49,16 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// As for [`take_snapshot`](Self::take_snapshot). Also [`Error::Refused`] with the error of `to`.
-    pub async fn backup_local(&self, to: impl AsyncWrite + Unpin + Send) -> Result<BackupInfo, Error> {
+    pub async fn backup_local(
+        &self,
+        to: impl AsyncWrite + Unpin + Send,
+    ) -> Result<BackupInfo, Error> {
         let upto = self.take_snapshot().await?;
-        let snapshots = self.shared().snapshots.upgrade().ok_or_else(|| self.shared().stopped())?;
+        let snapshots = self
+            .shared()
+            .snapshots
+            .upgrade()
+            .ok_or_else(|| self.shared().stopped())?;
         // An open snapshot stays readable after newer snapshots. Do not keep the storage itself, because the node may stop meanwhile.
         let newest = read(snapshots.latest()).await;
         drop(snapshots);
@@ -61,10 +70,13 @@ impl<S: StateMachine, D> Node<S, D> {
         let mut done = 0;
         let write_error = |done| {
             move |error: io::Error| {
-                refused(format!("the backup cannot be written after {done} bytes of the state: {error}"))
+                refused(format!(
+                    "the backup cannot be written after {done} bytes of the state: {error}"
+                ))
             }
         };
-        let writer = BackupWriter::begin(to, &info, &(self.shared().service.command_schema)()).await;
+        let writer =
+            BackupWriter::begin(to, &info, &(self.shared().service.command_schema)()).await;
         let mut writer = writer.map_err(write_error(done))?;
         while done < snapshot.len() {
             let chunk = read_chunk(&*snapshot, done).await?;
@@ -78,7 +90,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Returns the description of a backup of `snapshot`, with checksum 0.
     async fn describe(&self, snapshot: &dyn SnapshotReader) -> Result<BackupInfo, Error> {
         let first_chunk = read_chunk(snapshot, 0).await?;
-        let header = SnapshotHeader::read_from(&mut &*first_chunk).map_err(|failure| refused(failure.0))?;
+        let header =
+            SnapshotHeader::read_from(&mut &*first_chunk).map_err(|failure| refused(failure.0))?;
         Ok(BackupInfo {
             cluster: self.cluster().clone(),
             engine: self.shared().engine.0.to_owned(),
@@ -98,7 +111,10 @@ impl<S: StateMachine, D> Node<S, D> {
 async fn read_chunk(snapshot: &dyn SnapshotReader, offset: u64) -> Result<Bytes, Error> {
     let chunk = read(snapshot.read_at(offset, SNAPSHOT_CHUNK_BYTES_MAX)).await?;
     if chunk.is_empty() {
-        return Err(refused(format!("the snapshot ends after {offset} of its {} bytes", snapshot.len())));
+        return Err(refused(format!(
+            "the snapshot ends after {offset} of its {} bytes",
+            snapshot.len()
+        )));
     }
     Ok(chunk)
 }
@@ -110,7 +126,9 @@ async fn read<T>(operation: impl Future<Output = Result<T, StorageError>>) -> Re
         Ok(Err(error)) => error.to_string(),
         Err(panic) => format!("its storage panicked: {}", panic_message(&*panic)),
     };
-    Err(refused(format!("the snapshot to back up cannot be read: {cause}")))
+    Err(refused(format!(
+        "the snapshot to back up cannot be read: {cause}"
+    )))
 }
 
 fn refused(reason: String) -> Error {

@@ -40,8 +40,9 @@ impl<S: StateMachine, D> Node<S, D> {
         I: IntoIterator<Item = S::Command>,
     {
         let submitted = self.encode_batch(commands).map(|(count, commands)| {
-            let request =
-                move |commands, bytes| Request::propose_batch::<S::Response>(count, commands, bytes);
+            let request = move |commands, bytes| {
+                Request::propose_batch::<S::Response>(count, commands, bytes)
+            };
             (count > 0).then(|| self.submit(Ok(commands), request, |(_, responses)| responses))
         });
         async move {
@@ -53,15 +54,19 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     /// Returns the number of commands, and their encoding as the body of an entry.
-    fn encode_batch(&self, commands: impl IntoIterator<Item = S::Command>) -> Result<(u32, Encoded), Error> {
+    fn encode_batch(
+        &self,
+        commands: impl IntoIterator<Item = S::Command>,
+    ) -> Result<(u32, Encoded), Error> {
         let refused = |reason: String| Error::Refused { reason };
         let (mut count, mut version, mut body) = (0, 0, BytesMut::new());
-        let (command_bytes_max, batch_bytes_max) = (self.command_bytes_max(), self.shared().batch_bytes_max);
+        let (command_bytes_max, batch_bytes_max) =
+            (self.command_bytes_max(), self.shared().batch_bytes_max);
         let commands = commands.into_iter();
         let expected = commands.size_hint().0;
         for command in commands {
-            let bytes =
-                push(&mut body, &command, expected, batch_bytes_max).map_err(|error| refused(error.0))?;
+            let bytes = push(&mut body, &command, expected, batch_bytes_max)
+                .map_err(|error| refused(error.0))?;
             let too_large = |bytes, bytes_max| Err(Error::TooLarge { bytes, bytes_max });
             if bytes > command_bytes_max {
                 return too_large(bytes, command_bytes_max);
@@ -75,10 +80,18 @@ impl<S: StateMachine, D> Node<S, D> {
         // A committed command that does not decode would stop every node that applies it.
         for command in Commands::new(count, commands.clone()) {
             let decoded = command.map_err(|error| error.to_string());
-            let decoded = decoded.and_then(|it| S::Command::decode(it).map_err(|error| error.to_string()));
-            decoded.map_err(|error| refused(format!("a command does not decode again: {error}")))?;
+            let decoded =
+                decoded.and_then(|it| S::Command::decode(it).map_err(|error| error.to_string()));
+            decoded
+                .map_err(|error| refused(format!("a command does not decode again: {error}")))?;
         }
-        Ok((count, Encoded { bytes: commands, version }))
+        Ok((
+            count,
+            Encoded {
+                bytes: commands,
+                version,
+            },
+        ))
     }
 }
 
@@ -95,7 +108,13 @@ fn push(
     // Take the buffer out, because the user's encoder may itself propose a batch.
     let mut first = FIRST_COMMAND.take();
     let pushed = Commands::push_payload(&mut first, command);
-    body.reserve(first.len().saturating_mul(expected).min(bytes_max).max(first.len()));
+    body.reserve(
+        first
+            .len()
+            .saturating_mul(expected)
+            .min(bytes_max)
+            .max(first.len()),
+    );
     body.extend_from_slice(&first);
     if first.capacity() <= FIRST_BYTES_MAX {
         first.clear();
@@ -107,7 +126,11 @@ fn push(
 /// Freezes `body`, and copies it if it has much unused capacity. The bytes stay in the cache, and no budget counts unused capacity.
 fn trimmed(body: BytesMut) -> Bytes {
     let unused = body.capacity() - body.len();
-    if unused > body.len() / 4 { Bytes::copy_from_slice(&body) } else { body.freeze() }
+    if unused > body.len() / 4 {
+        Bytes::copy_from_slice(&body)
+    } else {
+        body.freeze()
+    }
 }
 
 /// Maximum capacity in bytes of the thread-local buffer that is kept for reuse.
@@ -129,11 +152,19 @@ mod tests {
     fn push_wrong_size_hint_yields_same_body() {
         let commands = [&b"one"[..], b"", b"three"];
         let mut plain = BytesMut::new();
-        commands.iter().for_each(|command| Commands::push(&mut plain, command).unwrap());
+        commands
+            .iter()
+            .for_each(|command| Commands::push(&mut plain, command).unwrap());
         for (expected, bytes_max) in [(0, 100), (3, 100), (usize::MAX, 100), (3, 0)] {
             let mut body = BytesMut::new();
             for command in commands {
-                let pushed = push(&mut body, &Raw(Bytes::from_static(command)), expected, bytes_max).unwrap();
+                let pushed = push(
+                    &mut body,
+                    &Raw(Bytes::from_static(command)),
+                    expected,
+                    bytes_max,
+                )
+                .unwrap();
                 assert_eq!(pushed, command.len());
             }
             assert_eq!(trimmed(body), plain);

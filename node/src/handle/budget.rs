@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
 
 use consensus_api::internal::lock;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel};
+use tokio::sync::mpsc::{
+    UnboundedReceiver, UnboundedSender, WeakUnboundedSender, unbounded_channel,
+};
 
 use crate::handle::host_budget::{HostBudget, HostWaiter};
 
@@ -50,7 +52,11 @@ impl<T: Send + 'static> Budget<T> {
         let budget = Arc::new_cyclic(|me| Self {
             bytes_max,
             taken: AtomicUsize::new(0),
-            queue: Mutex::new(WaitQueue { waiting: BTreeMap::new(), last_number: 0, is_closed: false }),
+            queue: Mutex::new(WaitQueue {
+                waiting: BTreeMap::new(),
+                last_number: 0,
+                is_closed: false,
+            }),
             queued: AtomicUsize::new(0),
             requests: requests.downgrade(),
             host,
@@ -68,7 +74,9 @@ impl<T: Send + 'static> Budget<T> {
     /// Acquires `bytes` until they are [released](Self::release). Fails if capacity is lacking or another request waits.
     pub(crate) fn try_take(&self, bytes: usize) -> bool {
         let is_taken = self.queued.load(SeqCst) == 0 && self.take(bytes);
-        let Some(host) = self.host.as_ref().filter(|_| is_taken) else { return is_taken };
+        let Some(host) = self.host.as_ref().filter(|_| is_taken) else {
+            return is_taken;
+        };
         let is_taken = !host.is_contended() && host.take(bytes);
         if !is_taken {
             self.release_own(bytes);
@@ -79,7 +87,9 @@ impl<T: Send + 'static> Budget<T> {
     /// Acquires `bytes` for the first waiting request. Uses the bytes that the host has `granted` first. If the host lacks capacity, joins
     /// the host's wait queue.
     fn take_for_first(&self, bytes: usize, granted: &mut usize) -> bool {
-        let Some(host) = &self.host else { return self.take(bytes) };
+        let Some(host) = &self.host else {
+            return self.take(bytes);
+        };
         if self.waits_for_host.load(SeqCst) || !self.take(bytes) {
             return false;
         }
@@ -95,7 +105,11 @@ impl<T: Send + 'static> Budget<T> {
     }
 
     fn take(&self, more: usize) -> bool {
-        let with_more = |taken: usize| taken.checked_add(more).filter(|taken| *taken <= self.bytes_max);
+        let with_more = |taken: usize| {
+            taken
+                .checked_add(more)
+                .filter(|taken| *taken <= self.bytes_max)
+        };
         self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
     }
 
@@ -111,7 +125,10 @@ impl<T: Send + 'static> Budget<T> {
         queue.waiting.insert(number, (bytes, request));
         self.queued.store(queue.waiting.len(), SeqCst);
         self.serve(queue, 0);
-        Ok(WaitToken { budget: self.clone(), number })
+        Ok(WaitToken {
+            budget: self.clone(),
+            number,
+        })
     }
 
     /// Releases the `bytes` of completed requests.
@@ -154,7 +171,9 @@ impl<T: Send + 'static> Budget<T> {
     pub(crate) fn close(&self) -> impl Iterator<Item = T> + use<T> {
         let mut queue = self.lock();
         queue.is_closed = true;
-        mem::take(&mut queue.waiting).into_values().map(|(_, request)| request)
+        mem::take(&mut queue.waiting)
+            .into_values()
+            .map(|(_, request)| request)
     }
 }
 
@@ -211,11 +230,17 @@ mod tests {
         let [(large, _a, mut of_large), (small, _b, mut of_small)] =
             [(); 2].map(|()| Budget::channel(10, Some(host.clone())));
         assert!(small.try_take(6));
-        let _tokens = (large.wait(9, "large").unwrap(), small.wait(2, "small").unwrap());
+        let _tokens = (
+            large.wait(9, "large").unwrap(),
+            small.wait(2, "small").unwrap(),
+        );
         small.release(3);
         assert!(received(&mut of_small).is_empty() && received(&mut of_large).is_empty());
         small.release(3);
-        assert_eq!((received(&mut of_large), received(&mut of_small)), (vec!["large"], vec![]));
+        assert_eq!(
+            (received(&mut of_large), received(&mut of_small)),
+            (vec!["large"], vec![])
+        );
         large.release(9);
         assert_eq!(received(&mut of_small), ["small"]);
         // Bytes that the host grants for a cancelled request are released.
@@ -228,8 +253,8 @@ mod tests {
     fn waiting_request_is_not_overtaken() {
         let (budget, _handle, mut node) = Budget::channel(10, None);
         assert!(budget.try_take(10));
-        let tokens =
-            [(6, "large"), (4, "small")].map(|(bytes, request)| budget.wait(bytes, request).unwrap());
+        let tokens = [(6, "large"), (4, "small")]
+            .map(|(bytes, request)| budget.wait(bytes, request).unwrap());
         budget.release(5);
         assert!(!budget.try_take(1));
         assert!(received(&mut node).is_empty());
@@ -271,7 +296,9 @@ mod tests {
                 assert!(budget.try_take(10) && handle.send(None).is_ok());
                 let (response, responded) = mpsc::channel();
                 let _token = budget.wait(10, Some(response)).unwrap();
-                responded.recv_timeout(Duration::from_secs(20)).expect("the waiting request was sent");
+                responded
+                    .recv_timeout(Duration::from_secs(20))
+                    .expect("the waiting request was sent");
             }
         };
         thread::scope(|scope| {
@@ -279,7 +306,9 @@ mod tests {
             while !client.is_finished() {
                 if let Ok(request) = node.try_recv() {
                     budget.release(10);
-                    request.into_iter().for_each(|response| response.send(()).unwrap());
+                    request
+                        .into_iter()
+                        .for_each(|response| response.send(()).unwrap());
                 }
             }
         });

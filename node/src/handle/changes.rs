@@ -8,7 +8,8 @@ use std::fmt;
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, Payload, SessionOp, StateMachine,
+    ChangeCursor, ChangePosition, ClusterId, Entry, EntryKind, Error, Index, Payload, SessionOp,
+    StateMachine,
 };
 use futures::Stream;
 use replica::{Skipped, Status};
@@ -89,7 +90,10 @@ impl<S: StateMachine, D> Node<S, D> {
         if mutated("node/cursor-of-any-cluster") {
             return self.changes(cursor.position);
         }
-        Changes { cluster: Some(cursor.cluster), ..self.changes(cursor.position) }
+        Changes {
+            cluster: Some(cursor.cluster),
+            ..self.changes(cursor.position)
+        }
     }
 }
 
@@ -114,7 +118,8 @@ impl<S: StateMachine> Changes<S> {
                 }
                 continue;
             };
-            let command = S::Command::decode(command).map_err(|error| unreadable(position.index, error))?;
+            let command =
+                S::Command::decode(command).map_err(|error| unreadable(position.index, error))?;
             self.buffer.pop_front();
             return Ok(Change { position, command });
         }
@@ -122,21 +127,25 @@ impl<S: StateMachine> Changes<S> {
 
     /// Returns the position from which a new stream continues this stream.
     pub fn position(&self) -> ChangePosition {
-        self.buffer.front().map_or(self.unread, |(position, _)| *position)
+        self.buffer
+            .front()
+            .map_or(self.unread, |(position, _)| *position)
     }
 
     /// Returns the [position](Self::position) with its cluster. Returns `None` while the node has no [cluster ID](Node::cluster_id).
     pub fn cursor(&self) -> Option<ChangeCursor> {
         let cluster = self.cluster.or_else(|| self.node.cluster_id())?;
-        Some(ChangeCursor { cluster, position: self.position() })
+        Some(ChangeCursor {
+            cluster,
+            position: self.position(),
+        })
     }
 
     /// Converts this value to a [`Stream`], which ends after its first error.
     pub fn into_stream(self) -> impl Stream<Item = Result<Change<S::Command>, ChangeError>> + Send {
-        futures::stream::try_unfold(
-            self,
-            |mut changes| async move { Ok(Some((changes.next().await?, changes))) },
-        )
+        futures::stream::try_unfold(self, |mut changes| async move {
+            Ok(Some((changes.next().await?, changes)))
+        })
     }
 
     /// Waits for the next entries, and buffers their applied commands.
@@ -154,8 +163,17 @@ impl<S: StateMachine> Changes<S> {
         if let Some(cluster) = other_cluster() {
             return Err(ChangeError::OtherCluster { cluster });
         }
-        if let Some(origin) = self.node.shared().origin.get().filter(|origin| origin.first_entry() > first) {
-            self.unread = ChangePosition { index: origin.first_entry(), offset: 0 };
+        if let Some(origin) = self
+            .node
+            .shared()
+            .origin
+            .get()
+            .filter(|origin| origin.first_entry() > first)
+        {
+            self.unread = ChangePosition {
+                index: origin.first_entry(),
+                offset: 0,
+            };
             return Ok(());
         }
         let entries = match self.read_entries().await {
@@ -163,14 +181,23 @@ impl<S: StateMachine> Changes<S> {
             Err(ChangeError::Node(_)) => self.read_entries().await?,
             entries => entries?,
         };
-        let Some(last) = entries.last().map(|entry| entry.index) else { return Ok(()) };
-        let skipped = self.node.on_applier(move |applier| applier.skipped().within(first..=last)).await?;
+        let Some(last) = entries.last().map(|entry| entry.index) else {
+            return Ok(());
+        };
+        let skipped = self
+            .node
+            .on_applier(move |applier| applier.skipped().within(first..=last))
+            .await?;
         if skipped.known_after() >= first {
             return Err(self.compacted(skipped.known_after()));
         }
         for entry in &entries {
             let commands = applied_commands(entry, &skipped)?;
-            self.buffer.extend(commands.into_iter().filter(|(position, _)| *position >= self.unread));
+            self.buffer.extend(
+                commands
+                    .into_iter()
+                    .filter(|(position, _)| *position >= self.unread),
+            );
             self.unread = ChangePosition::after_entry(entry.index);
         }
         Ok(())
@@ -181,32 +208,50 @@ impl<S: StateMachine> Changes<S> {
         let (first, shared, (response, receiver)) =
             (self.unread.index, self.node.shared(), oneshot::channel());
         shared.send(Request::ReadLog { first, response })?;
-        let Ok(reading) = receiver.await else { return Err(shared.wait_until_stopped().await.into()) };
+        let Ok(reading) = receiver.await else {
+            return Err(shared.wait_until_stopped().await.into());
+        };
         let Some(reading) = reading.map_err(|upto| self.compacted(upto))? else {
             // After a restart, Paxos may write an earlier slot again. The log is readable beyond that slot once the write is durable.
             shared.sleep(shared.timing.heartbeat).await;
             return Ok(Vec::new());
         };
         let entries = reading.await.map_err(|error| unreadable(first, error))?;
-        if entries.is_empty() || !(first.0..).zip(&entries).all(|(index, entry)| entry.index.0 == index) {
+        if entries.is_empty()
+            || !(first.0..)
+                .zip(&entries)
+                .all(|(index, entry)| entry.index.0 == index)
+        {
             return Err(unreadable(first, "the log lacks it").into());
         }
         Ok(entries)
     }
 
     const fn compacted(&self, upto: Index) -> ChangeError {
-        ChangeError::Compacted { wanted: self.unread, first: ChangePosition::after_entry(upto) }
+        ChangeError::Compacted {
+            wanted: self.unread,
+            first: ChangePosition::after_entry(upto),
+        }
     }
 }
 
 /// Returns the commands of `entry` that were applied, without their session operations.
-fn applied_commands(entry: &Entry, skipped: &Skipped) -> Result<Vec<(ChangePosition, Bytes)>, Error> {
+fn applied_commands(
+    entry: &Entry,
+    skipped: &Skipped,
+) -> Result<Vec<(ChangePosition, Bytes)>, Error> {
     let mut commands = Vec::new();
     for (offset, command) in (0..).zip(entry.commands()) {
-        let position = ChangePosition { index: entry.index, offset };
+        let position = ChangePosition {
+            index: entry.index,
+            offset,
+        };
         let mut command = command.map_err(|error| unreadable(entry.index, error))?;
         let is_command = entry.kind == EntryKind::Commands
-            || matches!(SessionOp::decode(&mut command), Ok(SessionOp::Command { .. }));
+            || matches!(
+                SessionOp::decode(&mut command),
+                Ok(SessionOp::Command { .. })
+            );
         if is_command && !skipped.contains(position) {
             commands.push((position, command));
         }
@@ -215,11 +260,15 @@ fn applied_commands(entry: &Entry, skipped: &Skipped) -> Result<Vec<(ChangePosit
 }
 
 fn unreadable(index: Index, cause: impl fmt::Display) -> Error {
-    Error::Refused { reason: format!("the changes in entry {index} cannot be read: {cause}") }
+    Error::Refused {
+        reason: format!("the changes in entry {index} cannot be read: {cause}"),
+    }
 }
 
 impl<S: StateMachine> fmt::Debug for Changes<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Changes").field("position", &self.position()).finish_non_exhaustive()
+        f.debug_struct("Changes")
+            .field("position", &self.position())
+            .finish_non_exhaustive()
     }
 }

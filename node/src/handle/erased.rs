@@ -8,7 +8,9 @@ use std::io::{self, Read, Write};
 use std::marker::PhantomData;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{ApplyContext, Failure, Payload, PayloadError, Queryable, Snapshot, StateMachine};
+use consensus_api::{
+    ApplyContext, Failure, Payload, PayloadError, Queryable, Snapshot, StateMachine,
+};
 
 use crate::handle::Node;
 
@@ -26,7 +28,10 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Returns a handle to the same node without the types of its state machine and its engine.
     #[must_use]
     pub fn erased(&self) -> AnyNode {
-        Node { shared: self.shared.clone(), types: PhantomData }
+        Node {
+            shared: self.shared.clone(),
+            types: PhantomData,
+        }
     }
 }
 
@@ -37,7 +42,10 @@ impl AnyNode {
         if self.shared.service.machine_type != TypeId::of::<S>() {
             return None;
         }
-        Some(Node { shared: self.shared, types: PhantomData })
+        Some(Node {
+            shared: self.shared,
+            types: PhantomData,
+        })
     }
 }
 
@@ -80,6 +88,8 @@ impl Payload for Erased {
     }
 
     fn decode(_: Bytes) -> Result<Self, PayloadError> {
-        Err(PayloadError("the handle does not know the types of its state machine".to_owned()))
+        Err(PayloadError(
+            "the handle does not know the types of its state machine".to_owned(),
+        ))
     }
 }

@@ -28,11 +28,15 @@ impl<S: StateMachine, D> Node<S, D> {
     /// The check needs no leader. It takes about a round trip in a healthy cluster, and at most twice
     /// [`health_timeout`](crate::NodeConfig#structfield.health_timeout) otherwise. A node that has stopped reports only its stop.
     pub async fn health(&self) -> Health {
-        let checked = self.shared.call(|response| Request::Health(HealthRequest::Cluster(response))).await;
+        let checked = self
+            .shared
+            .call(|response| Request::Health(HealthRequest::Cluster(response)))
+            .await;
         checked.unwrap_or_else(|_| {
             let status = self.status();
             let mut health = Health::from_status(&status, status.applied, self.shared.wall());
-            (health.cluster, health.cluster_id) = (self.shared.cluster.to_string(), self.cluster_id());
+            (health.cluster, health.cluster_id) =
+                (self.shared.cluster.to_string(), self.cluster_id());
             health
         })
     }
@@ -42,7 +46,9 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// [`Error::Stopped`] if the node has stopped.
     pub async fn health_report(&self) -> Result<MemberReport, Error> {
-        self.shared.call(|response| Request::Health(HealthRequest::Own(response))).await
+        self.shared
+            .call(|response| Request::Health(HealthRequest::Own(response)))
+            .await
     }
 
     /// Adds the service's own conditions to every health check, until the result is dropped. All members then report the conditions.
@@ -68,7 +74,11 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> HealthCheckGuard {
         let check: Arc<HealthCheckFn> = Arc::new(check);
         // A node that has stopped runs no checks.
-        let _ = self.shared.send(Request::Health(HealthRequest::AddCheck(Arc::downgrade(&check))));
+        let _ = self
+            .shared
+            .send(Request::Health(HealthRequest::AddCheck(Arc::downgrade(
+                &check,
+            ))));
         HealthCheckGuard { _check: check }
     }
 }

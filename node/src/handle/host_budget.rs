@@ -40,8 +40,11 @@ impl HostBudget {
     /// Acquires `bytes` if they fit, regardless of the queue.
     pub(crate) fn take(&self, bytes: usize) -> bool {
         // A request that is larger than the budget runs alone, instead of waiting forever.
-        let with_more =
-            |taken: usize| taken.checked_add(bytes).filter(|sum| *sum <= self.bytes_max || taken == 0);
+        let with_more = |taken: usize| {
+            taken
+                .checked_add(bytes)
+                .filter(|sum| *sum <= self.bytes_max || taken == 0)
+        };
         self.taken.fetch_update(SeqCst, SeqCst, with_more).is_ok()
     }
 
@@ -72,10 +75,15 @@ impl HostBudget {
             let mut waiting = lock(&self.waiting);
             // If capacity is lacking, requests are in flight, and their release runs this loop again.
             let next = waiting.front().is_some_and(|(bytes, _)| self.take(*bytes));
-            let Some((bytes, group)) = next.then(|| waiting.pop_front()).flatten() else { return };
+            let Some((bytes, group)) = next.then(|| waiting.pop_front()).flatten() else {
+                return;
+            };
             self.queued.store(waiting.len(), SeqCst);
             drop(waiting);
-            self.taken.fetch_sub(group.upgrade().map_or(bytes, |group| group.grant(bytes)), SeqCst);
+            self.taken.fetch_sub(
+                group.upgrade().map_or(bytes, |group| group.grant(bytes)),
+                SeqCst,
+            );
         }
     }
 }

@@ -32,7 +32,9 @@ impl<S: StateMachine, D> Node<S, D> {
     #[doc(hidden)]
     pub async fn log_position(&self) -> Result<LogPosition, Error> {
         let position = self.shared().call(Request::LogPosition).await?.await;
-        position.map_err(|error| Error::Refused { reason: format!("the log cannot be read: {error}") })
+        position.map_err(|error| Error::Refused {
+            reason: format!("the log cannot be read: {error}"),
+        })
     }
 }
 
@@ -44,11 +46,19 @@ impl LogPosition {
         reader: impl LogReader,
         snapshots: Box<dyn SnapshotStorage>,
     ) -> Result<Self, StorageError> {
-        let mut position = Self { store, generation: Generation::ZERO, last: committed, committed };
+        let mut position = Self {
+            store,
+            generation: Generation::ZERO,
+            last: committed,
+            committed,
+        };
         if committed > Index::ZERO && !has_holes {
             position.generation = match reader.read(committed..committed.next(), 1).await?.first() {
                 Some(entry) => entry.generation,
-                None => snapshots.latest().await?.map_or(Generation::ZERO, |it| it.mark().generation),
+                None => snapshots
+                    .latest()
+                    .await?
+                    .map_or(Generation::ZERO, |it| it.mark().generation),
             };
         }
         while position.last < end {
@@ -56,7 +66,11 @@ impl LogPosition {
             for entry in reader.read(before.next()..end.next(), READ_BYTES).await? {
                 if entry.index == position.last.next() {
                     position.last = entry.index;
-                    position.generation = if has_holes { Generation::ZERO } else { entry.generation };
+                    position.generation = if has_holes {
+                        Generation::ZERO
+                    } else {
+                        entry.generation
+                    };
                 }
             }
             if position.last == before {

@@ -54,7 +54,10 @@ const READ_BYTES: usize = 128;
 
 impl<S: StateMachine, D> Node<S, D> {
     pub(crate) fn new(shared: NodeShared) -> Self {
-        Self { shared: Arc::new(shared), types: PhantomData }
+        Self {
+            shared: Arc::new(shared),
+            types: PhantomData,
+        }
     }
 
     pub(crate) fn shared(&self) -> &NodeShared {
@@ -69,7 +72,10 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Returns a handle to the same node without the default engine in its type. Use it to store nodes with different default engines.
     #[must_use]
     pub fn of_any_engine(&self) -> Node<S> {
-        Node { shared: self.shared.clone(), types: PhantomData }
+        Node {
+            shared: self.shared.clone(),
+            types: PhantomData,
+        }
     }
 
     /// Returns the name of the node's cluster.
@@ -94,7 +100,11 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         command: S::Command,
     ) -> impl Future<Output = Result<S::Response, Error>> + Send + use<S, D> {
-        self.submit(self.encode(command), Request::propose::<S::Response>, |(_, response)| response)
+        self.submit(
+            self.encode(command),
+            Request::propose::<S::Response>,
+            |(_, response)| response,
+        )
     }
 
     /// Proposes a command like [`propose`](Self::propose), and also returns its log index. A read at [`ReadLevel::AtLeast`] with that index
@@ -106,7 +116,11 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         command: S::Command,
     ) -> impl Future<Output = Result<(Index, S::Response), Error>> + Send + use<S, D> {
-        self.submit(self.encode(command), Request::propose::<S::Response>, identity)
+        self.submit(
+            self.encode(command),
+            Request::propose::<S::Response>,
+            identity,
+        )
     }
 
     /// Proposes a request of a client session. The encoded `command` is applied exactly once, however often and on whichever nodes it is
@@ -138,8 +152,16 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> impl Future<Output = Result<(Index, SessionAnswer), Error>> + Send + use<S, D> {
         let op = SessionOp::Open { idle_max_ms };
         let bytes = Bytes::from_static(SessionIdKind::Unique.encode());
-        let request = move |command, bytes| Request::propose_in_session(op, command, bytes, identity);
-        self.submit(Ok(Encoded { bytes, ..Encoded::default() }), request, identity)
+        let request =
+            move |command, bytes| Request::propose_in_session(op, command, bytes, identity);
+        self.submit(
+            Ok(Encoded {
+                bytes,
+                ..Encoded::default()
+            }),
+            request,
+            identity,
+        )
     }
 
     /// Proposes a session request like [`propose_in_session`](Self::propose_in_session), and passes the response to `keep` before the next
@@ -176,10 +198,18 @@ impl<S: StateMachine, D> Node<S, D> {
     ///
     /// # Errors
     /// As [`propose`](Self::propose).
-    pub fn propose_noop(&self, padding: Bytes) -> impl Future<Output = Result<(), Error>> + Send + use<S, D> {
+    pub fn propose_noop(
+        &self,
+        padding: Bytes,
+    ) -> impl Future<Output = Result<(), Error>> + Send + use<S, D> {
         let op = InternalRequest::NoopWrite.encode();
         let request = move |padding, bytes| Request::propose_in_session(op, padding, bytes, drop);
-        self.submit(self.check_size(padding).map(|bytes| Encoded { bytes, version: 0 }), request, drop)
+        self.submit(
+            self.check_size(padding)
+                .map(|bytes| Encoded { bytes, version: 0 }),
+            request,
+            drop,
+        )
     }
 
     /// Sends a proposal to the node, at once if the budget allows it. `request` builds the request from the command and its cost.
@@ -197,7 +227,11 @@ impl<S: StateMachine, D> Node<S, D> {
         T: FnOnce((Index, A)) -> B + Send + 'static,
     {
         let to_result = |response: Result<WriteResult<A>, RecvError>| {
-            response.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED })).map(map_result)
+            response
+                .unwrap_or(Err(Error::OutcomeUnknown {
+                    reason: NODE_STOPPED,
+                }))
+                .map(map_result)
         };
         if let Ok(Encoded { bytes, version }) = &command
             && !self.shared.is_agreed(*version)
@@ -223,7 +257,10 @@ impl<S: StateMachine, D> Node<S, D> {
             Ok((Some(token), response)) => {
                 // A client that waits for the budget holds a handle, so that the node does not stop meanwhile.
                 let waiting = (token, self.shared.clone());
-                response.inspect(move |_| drop(waiting)).map(to_result).boxed()
+                response
+                    .inspect(move |_| drop(waiting))
+                    .map(to_result)
+                    .boxed()
             }
             Err(refused) => ready(Err(refused)).boxed(),
         };
@@ -238,20 +275,27 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         command: S::Command,
     ) -> impl Future<Output = Result<S::Response, Error>> + Send + use<S, D> {
-        let submitted = self.encode(command).and_then(|Encoded { bytes: command, version }| {
-            if !self.shared.is_agreed(version) {
-                self.shared
-                    .status
-                    .upgrade(|upgrade| upgrade.allows(version))
-                    .unwrap_or_else(|| Err(about_to_agree(version)))?;
-            }
-            let bytes = self.shared.cost_of(command.len());
-            let (request, response) = Request::propose::<S::Response>(command, bytes);
-            self.shared.try_submit(bytes, request)?;
-            Ok(response)
-        });
+        let submitted = self.encode(command).and_then(
+            |Encoded {
+                 bytes: command,
+                 version,
+             }| {
+                if !self.shared.is_agreed(version) {
+                    self.shared
+                        .status
+                        .upgrade(|upgrade| upgrade.allows(version))
+                        .unwrap_or_else(|| Err(about_to_agree(version)))?;
+                }
+                let bytes = self.shared.cost_of(command.len());
+                let (request, response) = Request::propose::<S::Response>(command, bytes);
+                self.shared.try_submit(bytes, request)?;
+                Ok(response)
+            },
+        );
         async move {
-            let result = submitted?.await.unwrap_or(Err(Error::OutcomeUnknown { reason: NODE_STOPPED }));
+            let result = submitted?.await.unwrap_or(Err(Error::OutcomeUnknown {
+                reason: NODE_STOPPED,
+            }));
             result.map(|(_, response)| response)
         }
     }
@@ -264,7 +308,10 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// [`Error::NoLeader`] if no leader confirmed the read in time, and [`Error::Lagging`] if the state machine did not reach the read in
     /// time. [`Error::Stopped`] if the node has stopped. A read is safe to retry.
-    pub fn read<A, F>(&self, read: F) -> impl Future<Output = Result<A, Error>> + Send + use<S, D, A, F>
+    pub fn read<A, F>(
+        &self,
+        read: F,
+    ) -> impl Future<Output = Result<A, Error>> + Send + use<S, D, A, F>
     where
         A: Send + 'static,
         F: FnOnce(&S) -> A + Send + 'static,
@@ -299,7 +346,11 @@ impl<S: StateMachine, D> Node<S, D> {
         F: FnOnce(&S) -> A + Send + 'static,
     {
         let (read, receiver) = reads::on_state(move |state| {
-            read(state.downcast_ref().expect("a handle has the type of its node's state machine"))
+            read(
+                state
+                    .downcast_ref()
+                    .expect("a handle has the type of its node's state machine"),
+            )
         });
         self.submit_read(level, read, receiver)
     }
@@ -361,14 +412,21 @@ impl<S: StateMachine, D> Node<S, D> {
     fn encode(&self, command: S::Command) -> Result<Encoded, Error> {
         let version = S::version_needed(&command);
         // A committed command that does not decode would stop every node, at every start. So reject it here.
-        let bytes = command.into_bytes().map_err(|error| Error::Refused { reason: error.to_string() });
-        Ok(Encoded { bytes: self.check_size(bytes?)?, version })
+        let bytes = command.into_bytes().map_err(|error| Error::Refused {
+            reason: error.to_string(),
+        });
+        Ok(Encoded {
+            bytes: self.check_size(bytes?)?,
+            version,
+        })
     }
 
     /// Checks the size of an encoded command, and that it decodes.
     fn check(&self, command: Bytes) -> Result<Encoded, Error> {
         let bytes = self.check_size(command)?;
-        let unreadable = |error| Error::Refused { reason: format!("the command does not decode: {error}") };
+        let unreadable = |error| Error::Refused {
+            reason: format!("the command does not decode: {error}"),
+        };
         let version = (self.shared.service.version_needed)(bytes.clone()).map_err(unreadable)?;
         Ok(Encoded { bytes, version })
     }
@@ -400,7 +458,10 @@ fn about_to_agree(version: u32) -> Error {
 
 impl<S: StateMachine, D> Clone for Node<S, D> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), types: PhantomData }
+        Self {
+            shared: self.shared.clone(),
+            types: PhantomData,
+        }
     }
 }
 

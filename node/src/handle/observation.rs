@@ -42,7 +42,10 @@ impl<S: StateMachine, D> Node<S, D> {
     /// Returns the last error of the database of an [`OnDisk`](crate::OnDisk), with its type and its sources. [`Status::stopped`] has only
     /// the text of the error.
     pub fn database_error(&self) -> Option<Arc<dyn std::error::Error + Send + Sync>> {
-        self.shared.database_error.as_ref().and_then(|last_error| last_error())
+        self.shared
+            .database_error
+            .as_ref()
+            .and_then(|last_error| last_error())
     }
 
     /// Returns the leader, if this node knows it. This is cheaper than [`status`](Self::status).
@@ -64,7 +67,12 @@ impl<S: StateMachine, D> Node<S, D> {
             return Ok(leader);
         }
         let mut status = self.watch();
-        let settled = status.wait_for(|status| status.leader.is_some() || status.stopped.is_some()).await;
-        settled.ok().and_then(|status| status.leader).ok_or_else(|| self.shared.stopped())
+        let settled = status
+            .wait_for(|status| status.leader.is_some() || status.stopped.is_some())
+            .await;
+        settled
+            .ok()
+            .and_then(|status| status.leader)
+            .ok_or_else(|| self.shared.stopped())
     }
 }

@@ -24,7 +24,10 @@ impl PermitIssuer {
 
     /// Returns the permit of a request that has acquired `bytes`.
     pub(crate) fn permit(&self, bytes: usize) -> Permit {
-        Permit { bytes, issuer: self.clone() }
+        Permit {
+            bytes,
+            issuer: self.clone(),
+        }
     }
 }
 

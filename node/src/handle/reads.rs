@@ -96,7 +96,9 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         work: impl FnOnce() -> A + Send + 'static,
     ) -> Result<A, Error> {
-        let panicked = |message| Error::Refused { reason: format!("blocking work panicked: {message}") };
+        let panicked = |message| Error::Refused {
+            reason: format!("blocking work panicked: {message}"),
+        };
         self.shared().pool.call(work).await.map_err(panicked)
     }
 
@@ -107,7 +109,9 @@ impl<S: StateMachine, D> Node<S, D> {
     ) -> Result<A, Error> {
         let (read, result) = ReadFn::on_applier(work);
         self.shared().send(Request::OnApplier(read))?;
-        let Ok(result) = result.await else { return Err(self.shared().wait_until_stopped().await) };
+        let Ok(result) = result.await else {
+            return Err(self.shared().wait_until_stopped().await);
+        };
         result
     }
 
@@ -122,12 +126,15 @@ impl<S: StateMachine, D> Node<S, D> {
         let job = Arc::downgrade(&waiting);
         let take = move || job.upgrade().and_then(|waiting| lock(&waiting).take());
         let evaluated = pin!(shared.pool.call(move || take().map(|evaluate| evaluate())));
-        let answer = match select(evaluated, pin!(shared.sleep(deadline.since(shared.now())))).await {
+        let answer = match select(evaluated, pin!(shared.sleep(deadline.since(shared.now())))).await
+        {
             Either::Left((answer, _)) => answer,
             Either::Right(((), _)) if lock(&waiting).take().is_some() => Ok(None),
             Either::Right(((), evaluated)) => evaluated.await,
         };
-        answer.map_err(|_| read_panicked())?.ok_or(Error::Lagging { waited: shared.request_timeout })
+        answer.map_err(|_| read_panicked())?.ok_or(Error::Lagging {
+            waited: shared.request_timeout,
+        })
     }
 }
 
@@ -137,7 +144,8 @@ pub(super) fn on_state<A: Send + 'static>(
 ) -> (ReadFn, oneshot::Receiver<Result<A, Error>>) {
     let (sender, receiver) = oneshot::channel();
     let read = move |state: Result<&dyn Any, Error>| {
-        let run = |state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| read_panicked());
+        let run =
+            |state| catch_unwind(AssertUnwindSafe(|| read(state))).map_err(|_| read_panicked());
         let unsent = sender.send(state.and_then(run));
         // If the caller has stopped waiting, the result is dropped here, which may panic too.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(unsent)));
@@ -146,5 +154,7 @@ pub(super) fn on_state<A: Send + 'static>(
 }
 
 fn read_panicked() -> Error {
-    Error::Refused { reason: "the read panicked".to_owned() }
+    Error::Refused {
+        reason: "the read panicked".to_owned(),
+    }
 }

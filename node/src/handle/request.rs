@@ -16,13 +16,37 @@ use crate::metrics::Counts;
 /// A request to the driver. `bytes` is the part of the budget that the request holds. Large and rare fields are boxed to keep the enum
 /// small.
 pub(crate) enum Request {
-    Propose { command: Bytes, waiter: Waiter, bytes: usize },
-    ProposeBatch { count: u32, commands: Bytes, waiter: Waiter, bytes: usize },
-    ProposeInSession { op: Box<SessionOp>, command: Bytes, waiter: Waiter, bytes: usize },
-    Read { level: ReadLevel, read: ReadFn, bytes: usize },
-    Administer { admin_request: Box<AdminRequest>, response: oneshot::Sender<Result<(), Error>> },
+    Propose {
+        command: Bytes,
+        waiter: Waiter,
+        bytes: usize,
+    },
+    ProposeBatch {
+        count: u32,
+        commands: Bytes,
+        waiter: Waiter,
+        bytes: usize,
+    },
+    ProposeInSession {
+        op: Box<SessionOp>,
+        command: Bytes,
+        waiter: Waiter,
+        bytes: usize,
+    },
+    Read {
+        level: ReadLevel,
+        read: ReadFn,
+        bytes: usize,
+    },
+    Administer {
+        admin_request: Box<AdminRequest>,
+        response: oneshot::Sender<Result<(), Error>>,
+    },
     OnApplier(ReadFn),
-    ReadLog { first: Index, response: oneshot::Sender<LogRead> },
+    ReadLog {
+        first: Index,
+        response: oneshot::Sender<LogRead>,
+    },
     Members(oneshot::Sender<Membership>),
     LogPosition(oneshot::Sender<BoxFuture<'static, Result<LogPosition, StorageError>>>),
     Health(HealthRequest),
@@ -45,7 +69,8 @@ pub(crate) enum HealthRequest {
 }
 
 /// A read of applied entries, or the compacted index if the first entry is compacted. `None` if the first entry cannot be read yet.
-pub(crate) type LogRead = Result<Option<BoxFuture<'static, Result<Vec<Entry>, StorageError>>>, Index>;
+pub(crate) type LogRead =
+    Result<Option<BoxFuture<'static, Result<Vec<Entry>, StorageError>>>, Index>;
 
 /// A request, and the receiver of its response.
 pub(crate) type WithReceiver<A> = (Request, oneshot::Receiver<WriteResult<A>>);
@@ -54,7 +79,14 @@ impl Request {
     /// Returns a request to propose a command. The request holds `bytes` of the budget.
     pub(crate) fn propose<A: Send + 'static>(command: Bytes, bytes: usize) -> WithReceiver<A> {
         let (response, receiver) = oneshot::channel();
-        (Self::Propose { command, waiter: Waiter::Commands(Box::new(response)), bytes }, receiver)
+        (
+            Self::Propose {
+                command,
+                waiter: Waiter::Commands(Box::new(response)),
+                bytes,
+            },
+            receiver,
+        )
     }
 
     /// Returns a request to propose `count` commands atomically. `commands` are encoded as in an entry.
@@ -84,7 +116,12 @@ impl Request {
     ) -> WithReceiver<T> {
         let (response, receiver) = SessionWaiter::new(keep);
         (
-            Self::ProposeInSession { op: Box::new(op), command, waiter: Waiter::Session(response), bytes },
+            Self::ProposeInSession {
+                op: Box::new(op),
+                command,
+                waiter: Waiter::Session(response),
+                bytes,
+            },
             receiver,
         )
     }

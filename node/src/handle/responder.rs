@@ -17,7 +17,12 @@ pub(crate) struct Responder {
 
 impl Responder {
     pub(crate) const fn new(index: Index, tickets: Tickets<ProposalTicket>) -> Self {
-        Self { index, tickets, unfinished: None, unwanted: 0 }
+        Self {
+            index,
+            tickets,
+            unfinished: None,
+            unwanted: 0,
+        }
     }
 
     /// Returns true if a client of this node waits for a response.
@@ -30,7 +35,11 @@ impl Responder {
     pub(crate) fn respond(&mut self, reply: AnyReply<'_>) {
         if self.unwanted > 0 {
             self.unwanted -= 1;
-        } else if let Some(ticket) = self.unfinished.take().or_else(|| self.tickets.next().flatten()) {
+        } else if let Some(ticket) = self
+            .unfinished
+            .take()
+            .or_else(|| self.tickets.next().flatten())
+        {
             self.unfinished = ticket.respond(self.index, reply);
         }
     }
@@ -40,10 +49,17 @@ impl Responder {
         let is_expired = |ticket: &ProposalTicket| ticket.deadline <= now;
         if let Some(ticket) = self.unfinished.take_if(|ticket| is_expired(ticket)) {
             self.unwanted = ticket.responses_left();
-            ticket.fail(Error::OutcomeUnknown { reason: APPLY_BEHIND });
+            ticket.fail(Error::OutcomeUnknown {
+                reason: APPLY_BEHIND,
+            });
         }
-        while let Some(ticket) = self.tickets.take_expired(is_expired, ProposalTicket::responses_left) {
-            ticket.fail(Error::OutcomeUnknown { reason: APPLY_BEHIND });
+        while let Some(ticket) = self
+            .tickets
+            .take_expired(is_expired, ProposalTicket::responses_left)
+        {
+            ticket.fail(Error::OutcomeUnknown {
+                reason: APPLY_BEHIND,
+            });
         }
         self.unfinished
             .as_ref()

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus_api::database::LastError;
 use consensus_api::{
-    Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload, PayloadError,
-    PayloadSchema, SnapshotStorage, StateMachine, Time, Timing,
+    Clock, ClusterName, EngineName, Error, GroupId, Identity, LogTime, NodeId, Payload,
+    PayloadError, PayloadSchema, SnapshotStorage, StateMachine, Time, Timing,
 };
 use replica::{NodeConfig, RUNTIME_GONE, SharedOrigin, Status};
 use tokio::sync::mpsc::UnboundedSender;
@@ -96,7 +96,13 @@ impl NodeShared {
         config: &NodeConfig,
         resources: Resources,
     ) -> Self {
-        let Resources { snapshots, clock, pool, service, database_error } = resources;
+        let Resources {
+            snapshots,
+            clock,
+            pool,
+            service,
+            database_error,
+        } = resources;
         Self {
             cluster: identity.cluster.clone(),
             origin,
@@ -161,11 +167,14 @@ impl NodeShared {
     /// Sends a request that takes `bytes` of the budget. Fails with [`Error::Busy`] if capacity is lacking or another request waits.
     pub(crate) fn try_submit(&self, bytes: usize, request: Request) -> Result<(), Error> {
         if self.budget.try_take(bytes) {
-            self.send(request).inspect_err(|_| self.budget.release(bytes))
+            self.send(request)
+                .inspect_err(|_| self.budget.release(bytes))
         } else if self.requests.is_closed() {
             Err(self.stopped())
         } else {
-            Err(Error::Busy { bytes_max: self.request_bytes_max })
+            Err(Error::Busy {
+                bytes_max: self.request_bytes_max,
+            })
         }
     }
 
@@ -176,10 +185,14 @@ impl NodeShared {
         request: Request,
     ) -> Result<Option<WaitToken<Request>>, Error> {
         if self.budget.try_take(bytes) {
-            self.send(request).inspect_err(|_| self.budget.release(bytes))?;
+            self.send(request)
+                .inspect_err(|_| self.budget.release(bytes))?;
             return Ok(None);
         }
-        self.budget.wait(bytes, request).map(Some).map_err(|_| self.stopped())
+        self.budget
+            .wait(bytes, request)
+            .map(Some)
+            .map_err(|_| self.stopped())
     }
 
     /// Sends a request that takes no budget.
@@ -188,7 +201,10 @@ impl NodeShared {
     }
 
     /// Sends a request that takes no budget, and waits for its response.
-    pub(crate) async fn call<A>(&self, request: fn(oneshot::Sender<A>) -> Request) -> Result<A, Error> {
+    pub(crate) async fn call<A>(
+        &self,
+        request: fn(oneshot::Sender<A>) -> Request,
+    ) -> Result<A, Error> {
         let (sender, receiver) = oneshot::channel();
         self.send(request(sender))?;
         match receiver.await {
@@ -207,6 +223,8 @@ impl NodeShared {
     /// Returns [`Error::Stopped`] with the published cause.
     pub(crate) fn stopped(&self) -> Error {
         let cause = self.status.read(|status| status.stopped.clone());
-        Error::Stopped { cause: cause.unwrap_or_else(|| RUNTIME_GONE.into()) }
+        Error::Stopped {
+            cause: cause.unwrap_or_else(|| RUNTIME_GONE.into()),
+        }
     }
 }

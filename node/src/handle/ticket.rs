@@ -45,7 +45,9 @@ impl SessionWaiter {
         let (sender, receiver) = oneshot::channel();
         let send = move |written: WriteResult<SessionAnswer>| {
             let result = written.and_then(|(index, response)| {
-                caught(|| (index, keep(response))).or(Err(Error::OutcomeUnknown { reason: KEEP_PANICKED }))
+                caught(|| (index, keep(response))).or(Err(Error::OutcomeUnknown {
+                    reason: KEEP_PANICKED,
+                }))
             });
             // If the client has stopped waiting, the result is dropped here, which may panic too.
             let _ = caught(|| drop(sender.send(result)));
@@ -62,19 +64,31 @@ impl ProposalTicket {
     /// Delivers a response. The write has taken effect even if the client has stopped waiting. Returns the ticket if it expects more
     /// responses.
     pub(crate) fn respond(self, index: Index, reply: AnyReply<'_>) -> Option<Self> {
-        let Self { waiter, permit, deadline } = self;
+        let Self {
+            waiter,
+            permit,
+            deadline,
+        } = self;
         // The waiter and the entry kind are chosen together, so the reply always has the matching kind.
         match (waiter, reply) {
             (Waiter::Commands(sender), Reply::Answer(response)) => {
                 let sender = sender.respond(index, response)?;
-                return Some(Self { waiter: Waiter::Commands(sender), permit, deadline });
+                return Some(Self {
+                    waiter: Waiter::Commands(sender),
+                    permit,
+                    deadline,
+                });
             }
             (Waiter::Session(waiter), Reply::Session(response)) => {
                 waiter.send(response.map(|response| (index, response)));
             }
             (Waiter::Shared(responder), reply) => {
                 lock(&responder).respond(reply);
-                return Some(Self { waiter: Waiter::Shared(responder), permit, deadline });
+                return Some(Self {
+                    waiter: Waiter::Shared(responder),
+                    permit,
+                    deadline,
+                });
             }
             _ => debug_assert!(false, "a proposal got a reply of another kind"),
         }
@@ -166,7 +180,11 @@ impl Waiter {
         sender: oneshot::Sender<WriteResult<Vec<A>>>,
         count: usize,
     ) -> Self {
-        Self::Commands(Box::new(BatchResponses { sender, responses: Vec::with_capacity(count), count }))
+        Self::Commands(Box::new(BatchResponses {
+            sender,
+            responses: Vec::with_capacity(count),
+            count,
+        }))
     }
 
     /// Sends `error` to the client.
@@ -199,7 +217,12 @@ impl ReadFn {
         read: impl FnOnce(&mut AnyApplier) -> A + Send + 'static,
     ) -> (Self, oneshot::Receiver<Result<A, Error>>) {
         let (sender, receiver) = oneshot::channel();
-        (Self::Applier(Box::new(move |applier| drop(sender.send(applier.map(read))))), receiver)
+        (
+            Self::Applier(Box::new(move |applier| {
+                drop(sender.send(applier.map(read)))
+            })),
+            receiver,
+        )
     }
 
     pub(crate) fn fail(self, error: Error) {

@@ -129,8 +129,10 @@ mod tests {
     use super::*;
 
     fn item() -> impl Strategy<Value = Item> {
-        let (bytes, group) =
-            (|| vec(any::<u8>(), 0..40).prop_map(Bytes::from), || any::<u32>().prop_map(GroupId));
+        let (bytes, group) = (
+            || vec(any::<u8>(), 0..40).prop_map(Bytes::from),
+            || any::<u32>().prop_map(GroupId),
+        );
         let record = (any::<[u64; 3]>(), any::<u32>(), bytes()).prop_map(
             |([round, node, commit], program, heartbeat)| QuiescenceRecord {
                 generation: Generation::new(round, NodeId(node)),
@@ -139,9 +141,15 @@ mod tests {
                 heartbeat,
             },
         );
-        let heartbeat = any::<([u64; 3], bool)>().prop_map(|([number, echo, digest], wants_resync)| {
-            HostHeartbeat { number, echo, digest, wants_resync }
-        });
+        let heartbeat =
+            any::<([u64; 3], bool)>().prop_map(|([number, echo, digest], wants_resync)| {
+                HostHeartbeat {
+                    number,
+                    echo,
+                    digest,
+                    wants_resync,
+                }
+            });
         let signal = prop_oneof![
             heartbeat.prop_map(Signal::HostHeartbeat),
             (group(), record).prop_map(|(group, record)| Signal::Quiesce(group, record)),
@@ -191,23 +199,36 @@ mod tests {
 
     #[test]
     fn encoding_matches_specification() {
-        let frame = Frame { head: "h".into(), body: "bb".into() };
+        let frame = Frame {
+            head: "h".into(),
+            body: "bb".into(),
+        };
         let record = QuiescenceRecord {
             generation: Generation::new(2, NodeId(3)),
             commit: Index(4),
             program: 5,
             heartbeat: "x".into(),
         };
-        let heartbeat =
-            Signal::HostHeartbeat(HostHeartbeat { number: 1, echo: 2, digest: 3, wants_resync: true });
+        let heartbeat = Signal::HostHeartbeat(HostHeartbeat {
+            number: 1,
+            echo: 2,
+            digest: 3,
+            wants_resync: true,
+        });
         let signals = [
             heartbeat,
             Signal::Quiesce(GroupId(7), record),
             Signal::Awake(GroupId(7)),
             Signal::Wake(GroupId(7)),
         ];
-        let signals = signals.into_iter().chain([Signal::ResyncBegin, Signal::ResyncEnd]).map(Item::Signal);
-        let items: Vec<_> = [Item::Frame(GroupId(7), frame.clone())].into_iter().chain(signals).collect();
+        let signals = signals
+            .into_iter()
+            .chain([Signal::ResyncBegin, Signal::ResyncEnd])
+            .map(Item::Signal);
+        let items: Vec<_> = [Item::Frame(GroupId(7), frame.clone())]
+            .into_iter()
+            .chain(signals)
+            .collect();
         let number = |number: u64| number.to_le_bytes();
         let expected: [&[u8]; 11] = [
             b"\x13\x01\x07\0\0\0\x01\0\0\0h\x02\0\0\0bb\x03",

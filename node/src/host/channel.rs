@@ -4,7 +4,8 @@ use std::fmt;
 use std::task::{Context, Poll};
 
 use consensus_api::{
-    Frame, GroupId, Identity, Lane, NodeId, SendError, StartError, Transport, TransportError, TransportEvent,
+    Frame, GroupId, Identity, Lane, NodeId, SendError, StartError, Transport, TransportError,
+    TransportEvent,
 };
 
 use crate::host::Host;
@@ -23,8 +24,11 @@ impl<D, E> Host<D, E> {
             let problem = "cannot be a channel; choose another number".to_owned();
             return Err(StartError::Group { group, problem });
         }
-        let registration = GroupRegistration::new(&self.inner.state.shared, group, Mailbox::default());
-        registration.map(HostChannel).map_err(|error| error.to_start_error(group))
+        let registration =
+            GroupRegistration::new(&self.inner.state.shared, group, Mailbox::default());
+        registration
+            .map(HostChannel)
+            .map_err(|error| error.to_start_error(group))
     }
 }
 

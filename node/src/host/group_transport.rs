@@ -8,8 +8,8 @@ use std::task::{Context, Poll};
 use consensus_api::health::Findings;
 use consensus_api::internal::lock;
 use consensus_api::{
-    Frame, GroupId, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport, TransportError,
-    TransportEvent,
+    Frame, GroupId, Identity, Lane, NodeId, PeerConnection, SendError, StoreId, Transport,
+    TransportError, TransportEvent,
 };
 use replica::internal::StopCause;
 
@@ -64,15 +64,30 @@ impl GroupRegistration {
             return Err(RegistrationError::InUse);
         };
         let mailbox = vacant.insert(Arc::new(mailbox)).clone();
-        Ok(Self { transport: GroupTransport { shared: shared.clone(), mailbox, group, is_detached: false } })
+        Ok(Self {
+            transport: GroupTransport {
+                shared: shared.clone(),
+                mailbox,
+                group,
+                is_detached: false,
+            },
+        })
     }
 }
 
 impl Drop for GroupRegistration {
     fn drop(&mut self) {
-        let GroupTransport { shared, mailbox, group, .. } = &self.transport;
+        let GroupTransport {
+            shared,
+            mailbox,
+            group,
+            ..
+        } = &self.transport;
         lock(&shared.mailboxes).remove(group);
-        shared.counts.queued_bytes.fetch_sub(mailbox.clear(), Relaxed);
+        shared
+            .counts
+            .queued_bytes
+            .fetch_sub(mailbox.clear(), Relaxed);
         shared.departures.notify_waiters();
         shared.wake_task();
     }
@@ -81,7 +96,10 @@ impl Drop for GroupRegistration {
 impl GroupTransport {
     /// Calls the host's transport if this is group 0. Otherwise returns the default value.
     fn if_group_zero<T: Default>(&self, call: impl FnOnce(&mut dyn Transport) -> T) -> T {
-        (self.group == GroupId::ZERO).then(|| self.shared.with_transport(call)).flatten().unwrap_or_default()
+        (self.group == GroupId::ZERO)
+            .then(|| self.shared.with_transport(call))
+            .flatten()
+            .unwrap_or_default()
     }
 }
 
@@ -116,20 +134,31 @@ impl Transport for GroupTransport {
     }
 
     fn frame_bytes_max(&self) -> usize {
-        let overhead = if self.group == GroupId::ZERO { 0 } else { OVERHEAD_BYTES };
-        self.shared.settings.frame_bytes_max.saturating_sub(overhead)
+        let overhead = if self.group == GroupId::ZERO {
+            0
+        } else {
+            OVERHEAD_BYTES
+        };
+        self.shared
+            .settings
+            .frame_bytes_max
+            .saturating_sub(overhead)
     }
 
     /// Sets a peer's address. An address from a group other than 0 may be stale, so it is only a suggestion if the peer has an address.
     fn set_address(&self, node: NodeId, address: &str) {
-        if let Some(peer) =
-            lock(&self.shared.peers).by_node.get_mut(&node).filter(|_| self.group == GroupId::ZERO)
+        if let Some(peer) = lock(&self.shared.peers)
+            .by_node
+            .get_mut(&node)
+            .filter(|_| self.group == GroupId::ZERO)
         {
             peer.unused_since = None;
         }
         self.shared.with_transport(|transport| {
-            let known =
-                transport.peers().into_iter().find(|known| known.peer == node && !known.address.is_empty());
+            let known = transport
+                .peers()
+                .into_iter()
+                .find(|known| known.peer == node && !known.address.is_empty());
             match known {
                 Some(known) if self.group != GroupId::ZERO && *known.address == *address => {}
                 Some(_) if self.group != GroupId::ZERO => transport.suggest_address(node, address),
@@ -139,7 +168,8 @@ impl Transport for GroupTransport {
     }
 
     fn suggest_address(&self, node: NodeId, address: &str) {
-        self.shared.with_transport(|transport| transport.suggest_address(node, address));
+        self.shared
+            .with_transport(|transport| transport.suggest_address(node, address));
     }
 
     fn check_address(&self, address: &str) -> Result<String, TransportError> {
@@ -171,6 +201,7 @@ impl Transport for GroupTransport {
     }
 
     fn check_health(&self, findings: &mut Findings) {
-        self.shared.with_transport(|transport| transport.check_health(findings));
+        self.shared
+            .with_transport(|transport| transport.check_health(findings));
     }
 }

@@ -43,12 +43,16 @@ impl HostState {
     /// Returns `Ready` once the host can end. Registers the task's waker for outgoing frames, and for events that may end the host.
     pub(crate) fn poll_end(&self, cx: &Context<'_>) -> Poll<()> {
         let shared = &self.shared;
-        lock(&shared.peers).waker.get_or_insert_with(|| cx.waker().clone());
+        lock(&shared.peers)
+            .waker
+            .get_or_insert_with(|| cx.waker().clone());
         let is_stopped = shared.stopped.get().is_some();
         if !is_stopped && !self.is_abandoned.load(Ordering::Acquire) {
             return Poll::Pending; // the common case
         }
-        let is_used = lock(&shared.mailboxes).values().any(|mailbox| !is_stopped || mailbox.is_replica());
+        let is_used = lock(&shared.mailboxes)
+            .values()
+            .any(|mailbox| !is_stopped || mailbox.is_replica());
         if is_used {
             return Poll::Pending;
         }

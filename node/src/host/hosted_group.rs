@@ -53,7 +53,11 @@ pub(crate) struct HostedGroup {
 impl HostedGroup {
     /// Returns the host's connections, which all its groups share.
     pub(crate) fn host_connections(&self) -> Vec<PeerConnection> {
-        self.registration.transport.shared.with_transport(|transport| transport.peers()).unwrap_or_default()
+        self.registration
+            .transport
+            .shared
+            .with_transport(|transport| transport.peers())
+            .unwrap_or_default()
     }
 
     pub(crate) fn new<E: Engine, P, R>(
@@ -63,11 +67,16 @@ impl HostedGroup {
         let (shared, group) = (&registration.transport.shared, registration.transport.group);
         let (me, members) = (shared.settings.node, replica.engine().membership());
         // The first candidate rotates with the group ID, so that each host leads about the same number of groups.
-        let first = members.voters().get(group.0 as usize % members.voters().len().max(1));
+        let first = members
+            .voters()
+            .get(group.0 as usize % members.voters().len().max(1));
         let is_first_candidate = group != GroupId::ZERO && first == Some(&me);
         if group != GroupId::ZERO {
             let mut peers = lock(&shared.peers);
-            members.members().filter(|member| *member != me).for_each(|member| _ = peers.for_sending(member));
+            members
+                .members()
+                .filter(|member| *member != me)
+                .for_each(|member| _ = peers.for_sending(member));
             drop(peers);
             replica.campaign_early(shared.clock.now(), false);
             if shared.settings.quiesce_after.is_some()
@@ -133,10 +142,18 @@ impl HostedGroup {
         if has_frames && replica.activity() == Activity::Passive {
             replica.set_activity(Activity::Awake);
         }
-        let HostShared { settings, counts, stopped, .. } = &*self.registration.transport.shared;
+        let HostShared {
+            settings,
+            counts,
+            stopped,
+            ..
+        } = &*self.registration.transport.shared;
         let awake = counts.awake();
         if std::mem::replace(&mut self.budget_divisor, awake as u32) != awake as u32 {
-            replica.limit_memory(settings.cache_bytes_max / awake, settings.apply_bytes_max / awake);
+            replica.limit_memory(
+                settings.cache_bytes_max / awake,
+                settings.apply_bytes_max / awake,
+            );
         }
         if notices.has(Notices::STOP)
             && let Some(cause) = stopped.get()
@@ -166,7 +183,9 @@ impl HostedGroup {
             self.is_first_candidate = false;
             replica.campaign_early(now, true);
         }
-        let Some(quiesce_after) = self.shared().settings.quiesce_after else { return };
+        let Some(quiesce_after) = self.shared().settings.quiesce_after else {
+            return;
+        };
         let quiesces = if self.leads {
             self.wake_at = Time::MAX;
             if is_stopping || !replica.can_quiesce() {
@@ -187,7 +206,9 @@ impl HostedGroup {
                 || self.leads
                 || replica.is_announcing()
                 || engine_status.role == Role::Candidate
-                || engine_status.leader.is_some() && replica.has_applied_all() && replica.is_version_pending()
+                || engine_status.leader.is_some()
+                    && replica.has_applied_all()
+                    && replica.is_version_pending()
         };
         replica.set_activity(match replica.activity() {
             _ if quiesces => Activity::Quiescent,
@@ -200,7 +221,10 @@ impl HostedGroup {
     /// Records in the mailbox and in the host's counters that the replica is quiescent in `generation`, or awake for `None`.
     fn set_quiescent(&mut self, generation: Option<Generation>) {
         if self.is_quiescent || generation.is_some() {
-            self.registration.transport.mailbox.set_quiescent(generation);
+            self.registration
+                .transport
+                .mailbox
+                .set_quiescent(generation);
         }
         if std::mem::replace(&mut self.is_quiescent, generation.is_some()) != self.is_quiescent {
             adjust_counter(&self.shared().counts.quiescent, self.is_quiescent);
@@ -210,18 +234,32 @@ impl HostedGroup {
 
     /// Returns whether the records of all members' hosts are confirmed. If so, this host knows of any quiescent leader.
     fn are_all_confirmed(&self, members: &Membership) -> bool {
-        let HostShared { settings, peers, .. } = self.shared();
+        let HostShared {
+            settings, peers, ..
+        } = self.shared();
         let peers = lock(peers);
-        let is_confirmed = |member| peers.link(member).is_some_and(|link| link.state == LinkState::Confirmed);
+        let is_confirmed = |member| {
+            peers
+                .link(member)
+                .is_some_and(|link| link.state == LinkState::Confirmed)
+        };
         settings.quiesce_after.is_none()
-            || members.members().all(|member| member == settings.node || is_confirmed(member))
+            || members
+                .members()
+                .all(|member| member == settings.node || is_confirmed(member))
     }
 
     /// Returns whether the hosts of a quorum echo host heartbeats.
     fn has_quorum_echo(&self, members: &Membership) -> bool {
-        let HostShared { settings, peers, .. } = self.shared();
+        let HostShared {
+            settings, peers, ..
+        } = self.shared();
         let peers = lock(peers);
-        let echoes = |member| peers.link(member).is_some_and(|link| link.echoed_at.is_some());
+        let echoes = |member| {
+            peers
+                .link(member)
+                .is_some_and(|link| link.echoed_at.is_some())
+        };
         members.quorum_holds(|member| member == settings.node || echoes(member))
     }
 

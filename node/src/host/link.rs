@@ -134,23 +134,40 @@ impl RecordSet {
 
     /// Removes a record. Returns whether it existed.
     fn remove(&mut self, group: GroupId) -> bool {
-        let Some(old) = self.groups.remove(&group) else { return false };
+        let Some(old) = self.groups.remove(&group) else {
+            return false;
+        };
         self.digest = self.digest.wrapping_sub(hash(group, &old));
         true
     }
 }
 
 /// Returns the contribution of a record to the digest.
-fn hash(group: GroupId, QuiescenceRecord { generation, commit, .. }: &QuiescenceRecord) -> u64 {
-    [group.0.into(), generation.round, generation.node.0, commit.0]
-        .into_iter()
-        .fold(0, |hash, field| Prng(hash ^ field).roll())
+fn hash(
+    group: GroupId,
+    QuiescenceRecord {
+        generation, commit, ..
+    }: &QuiescenceRecord,
+) -> u64 {
+    [
+        group.0.into(),
+        generation.round,
+        generation.node.0,
+        commit.0,
+    ]
+    .into_iter()
+    .fold(0, |hash, field| Prng(hash ^ field).roll())
 }
 
 impl Link {
     pub(crate) fn new(random: u64) -> Self {
         let first = (random >> 1).max(1);
-        Self { sent: first, echoed: first, first_after_resync: first, ..Self::default() }
+        Self {
+            sent: first,
+            echoed: first,
+            first_after_resync: first,
+            ..Self::default()
+        }
     }
 
     /// Returns whether no group is quiescent between the 2 hosts.
@@ -194,8 +211,10 @@ impl Link {
             Signal::Quiesce(group, record) => {
                 // A full resync is in ascending order. A record that interleaves with it may be dropped, which the next host heartbeat
                 // detects.
-                while let Some(passed) =
-                    self.not_resynced.as_mut().and_then(|all| all.pop_if(|next| *next <= group))
+                while let Some(passed) = self
+                    .not_resynced
+                    .as_mut()
+                    .and_then(|all| all.pop_if(|next| *next <= group))
                 {
                     if passed != group {
                         self.remove_record(passed, out);
@@ -206,7 +225,9 @@ impl Link {
                 }
             }
             Signal::Awake(group) => self.remove_record(group, out),
-            Signal::Wake(group) if self.led.groups.contains_key(&group) => out.push(LinkAction::Wake(group)),
+            Signal::Wake(group) if self.led.groups.contains_key(&group) => {
+                out.push(LinkAction::Wake(group))
+            }
             Signal::Wake(_) => {}
             Signal::ResyncBegin => {
                 self.not_resynced = Some(self.followed.groups.keys().rev().copied().collect());
@@ -247,11 +268,14 @@ impl Link {
             (self.echoed, self.echoed_at) = (heartbeat.echo, Some(now));
         }
         // Ignore a request that was sent before the last full resync could arrive, because that resync serves it.
-        let resyncs =
-            heartbeat.wants_resync && (self.first_after_resync..=self.sent).contains(&heartbeat.echo);
+        let resyncs = heartbeat.wants_resync
+            && (self.first_after_resync..=self.sent).contains(&heartbeat.echo);
         if resyncs {
-            let records =
-                self.led.groups.iter().map(|(group, record)| Signal::Quiesce(*group, record.clone()));
+            let records = self
+                .led
+                .groups
+                .iter()
+                .map(|(group, record)| Signal::Quiesce(*group, record.clone()));
             out.extend(
                 [Signal::ResyncBegin]
                     .into_iter()
@@ -274,7 +298,12 @@ impl Link {
     }
 
     /// Checks the link's timeouts. `timeout` is `election_timeout_min`.
-    pub(crate) fn check_timeouts(&mut self, now: Time, timeout: Duration, out: &mut Vec<LinkAction>) {
+    pub(crate) fn check_timeouts(
+        &mut self,
+        now: Time,
+        timeout: Duration,
+        out: &mut Vec<LinkAction>,
+    ) {
         let mut has_timed_out = now.since(self.received_at) >= timeout;
         has_timed_out &= !mutated("host/silence-unnoticed");
         if has_timed_out {
@@ -286,7 +315,11 @@ impl Link {
             // Half the timeout leaves time to wake the leaders before any election.
             self.set_state(LinkState::Unconfirmed, out);
         }
-        if self.echoed_at.take_if(|at| now.since(*at) >= timeout).is_some() {
+        if self
+            .echoed_at
+            .take_if(|at| now.since(*at) >= timeout)
+            .is_some()
+        {
             out.extend(self.led.groups.keys().copied().map(LinkAction::Check));
         }
     }

@@ -23,7 +23,10 @@ pub(crate) type Mailboxes = HashMap<GroupId, Arc<Mailbox>>;
 
 /// Returns the mailboxes in ascending group order. A simulation needs the same order in every run.
 pub(crate) fn in_order(mailboxes: &Mailboxes) -> impl Iterator<Item = (GroupId, &Mailbox)> {
-    let mut all: Vec<_> = mailboxes.iter().map(|(group, mailbox)| (*group, &**mailbox)).collect();
+    let mut all: Vec<_> = mailboxes
+        .iter()
+        .map(|(group, mailbox)| (*group, &**mailbox))
+        .collect();
     all.sort_unstable_by_key(|(group, _)| *group);
     all.into_iter()
 }
@@ -72,7 +75,11 @@ struct MailboxState {
 
 fn cost(arrival: &TransportEvent) -> usize {
     size_of::<TransportEvent>()
-        + if let TransportEvent::Frame { frame, .. } = arrival { frame.len() } else { 0 }
+        + if let TransportEvent::Frame { frame, .. } = arrival {
+            frame.len()
+        } else {
+            0
+        }
 }
 
 impl Mailbox {
@@ -80,7 +87,8 @@ impl Mailbox {
     /// flight. `all_bytes` counts the bytes in all mailboxes of the host.
     pub(crate) fn deliver(&self, mut arrival: TransportEvent, all_bytes: &AtomicUsize) {
         let (mut state, bytes) = (lock(&self.state), cost(&arrival));
-        let has_capacity = state.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
+        let has_capacity =
+            state.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
         let is_needed = state.quiescent.is_none()
             || !matches!(
                 arrival,
@@ -105,7 +113,11 @@ impl Mailbox {
         }
     }
 
-    pub(crate) fn poll(&self, cx: &mut Context<'_>, all_bytes: &AtomicUsize) -> Poll<TransportEvent> {
+    pub(crate) fn poll(
+        &self,
+        cx: &mut Context<'_>,
+        all_bytes: &AtomicUsize,
+    ) -> Poll<TransportEvent> {
         let mut state = lock(&self.state);
         let Some(arrival) = state.arrivals.pop_front() else {
             state.set_waker(cx);
@@ -141,7 +153,10 @@ impl Mailbox {
 
     pub(crate) fn for_replica() -> Self {
         Self {
-            state: Mutex::new(MailboxState { is_replica: true, ..MailboxState::default() }),
+            state: Mutex::new(MailboxState {
+                is_replica: true,
+                ..MailboxState::default()
+            }),
             ..Self::default()
         }
     }
@@ -174,6 +189,8 @@ impl Mailbox {
 impl MailboxState {
     fn set_waker(&mut self, cx: &Context<'_>) {
         self.is_woken = false;
-        self.waker.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
+        self.waker
+            .get_or_insert_with(|| cx.waker().clone())
+            .clone_from(cx.waker());
     }
 }

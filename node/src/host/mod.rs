@@ -23,8 +23,8 @@ use std::sync::{Arc, Mutex};
 
 use consensus_api::internal::lock;
 use consensus_api::{
-    Clock, ClusterName, Error, Generation, GroupId, Identity, Index, LogStorage, NodeId, PeerConnection,
-    Prng, StartError, StorageError, StoreId,
+    Clock, ClusterName, Error, Generation, GroupId, Identity, Index, LogStorage, NodeId,
+    PeerConnection, Prng, StartError, StorageError, StoreId,
 };
 use futures::future::{Either, select};
 use replica::NodeConfig;
@@ -93,7 +93,10 @@ impl<D, E> Host<D, E> {
     #[doc(hidden)]
     #[must_use]
     pub fn erased(&self) -> Host<(), ()> {
-        Host { inner: self.inner.clone(), engines: PhantomData }
+        Host {
+            inner: self.inner.clone(),
+            engines: PhantomData,
+        }
     }
 
     fn shared(&self) -> &Arc<HostShared> {
@@ -122,7 +125,10 @@ impl<D, E> Host<D, E> {
 
     /// Returns the groups that have a log on this host, running or not, in ascending order. Start these groups after a restart.
     pub fn groups(&self) -> Vec<GroupId> {
-        lock(&self.inner.state.storage).as_ref().map(|storage| storage.groups()).unwrap_or_default()
+        lock(&self.inner.state.storage)
+            .as_ref()
+            .map(|storage| storage.groups())
+            .unwrap_or_default()
     }
 
     /// Returns whether the log of `group` has, or has had, an entry. The group must be among [`groups`](Self::groups), and must not be running.
@@ -135,19 +141,30 @@ impl<D, E> Host<D, E> {
     pub fn has_entries(&self, group: GroupId) -> Result<bool, StartError> {
         let _registration = GroupRegistration::new(self.shared(), group, Mailbox::default())
             .map_err(|error| error.to_start_error(group))?;
-        let mut log = lock(&self.inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(group)?;
-        let identity = Identity { store: StoreId::default(), ..self.inner.identity.clone() };
+        let mut log = lock(&self.inner.state.storage)
+            .as_mut()
+            .ok_or(StorageError::Poisoned)?
+            .log(group)?;
+        let identity = Identity {
+            store: StoreId::default(),
+            ..self.inner.identity.clone()
+        };
         Ok(log.attach(&identity)?.outline.last() > Index::ZERO)
     }
 
     /// Returns the host's status.
     pub fn status(&self) -> HostStatus {
-        let HostShared { counts, stopped, .. } = &**self.shared();
+        let HostShared {
+            counts, stopped, ..
+        } = &**self.shared();
         HostStatus {
             groups: counts.running.load(Relaxed),
             leading: counts.leading.load(Relaxed),
             resting: counts.quiescent.load(Relaxed),
-            connections: self.shared().with_transport(|transport| transport.peers()).unwrap_or_default(),
+            connections: self
+                .shared()
+                .with_transport(|transport| transport.peers())
+                .unwrap_or_default(),
             notes: self.inner.state.warnings(),
             stopped: stopped.get().map(|cause| cause.as_text().into()),
         }
@@ -156,7 +173,9 @@ impl<D, E> Host<D, E> {
     /// Returns the generation in which the replica of `group` is quiescent, which also identifies the leader. Returns `None` if the replica
     /// is awake or does not run on this host.
     pub fn resting(&self, group: impl Into<GroupId>) -> Option<Generation> {
-        lock(&self.shared().mailboxes).get(&group.into())?.quiescent()
+        lock(&self.shared().mailboxes)
+            .get(&group.into())?
+            .quiescent()
     }
 
     /// Sets the address of a host that is new or has moved. If group 0 runs on this host, its membership sets the addresses of its members.
@@ -166,9 +185,14 @@ impl<D, E> Host<D, E> {
     pub fn set_address(&self, node: impl Into<NodeId>, address: &str) -> Result<(), Error> {
         let node = node.into();
         let set = self.shared().with_transport(|transport| {
-            transport.check_address(address).map(|address| transport.set_address(node, &address))
+            transport
+                .check_address(address)
+                .map(|address| transport.set_address(node, &address))
         });
-        set.ok_or_else(|| self.stopped())?.map_err(|error| Error::Refused { reason: error.to_string() })
+        set.ok_or_else(|| self.stopped())?
+            .map_err(|error| Error::Refused {
+                reason: error.to_string(),
+            })
     }
 
     /// Stops the replica of `group` if it runs, and permanently deletes its log and its snapshots on this host.
@@ -190,7 +214,10 @@ impl<D, E> Host<D, E> {
             let mut departure = pin!(shared.departures.notified());
             departure.as_mut().enable();
             let running = lock(&shared.mailboxes).get(&group).cloned();
-            match (GroupRegistration::new(shared, group, Mailbox::default()), running) {
+            match (
+                GroupRegistration::new(shared, group, Mailbox::default()),
+                running,
+            ) {
                 (Ok(registration), _) => break registration,
                 (Err(_), _) if shared.stopped.get().is_some() => return Err(self.stopped()),
                 (Err(_), Some(mailbox)) if mailbox.is_replica() => {
@@ -199,11 +226,15 @@ impl<D, E> Host<D, E> {
                     departure.await;
                 }
                 (Err(error), _) => {
-                    return Err(Error::Refused { reason: error.to_start_error(group).to_string() });
+                    return Err(Error::Refused {
+                        reason: error.to_start_error(group).to_string(),
+                    });
                 }
             }
         };
-        let removal = lock(&self.inner.state.storage).as_mut().map(|storage| storage.remove(group));
+        let removal = lock(&self.inner.state.storage)
+            .as_mut()
+            .map(|storage| storage.remove(group));
         drop(registration);
         let removed = removal.ok_or_else(|| self.stopped())?.await;
         removed.map_err(|_| Error::OutcomeUnknown {
@@ -236,14 +267,23 @@ impl<D, E> Host<D, E> {
     }
 
     fn stopped(&self) -> Error {
-        let cause = self.shared().stopped.get().unwrap_or(&StopCause::RuntimeGone);
-        Error::Stopped { cause: cause.as_text().into() }
+        let cause = self
+            .shared()
+            .stopped
+            .get()
+            .unwrap_or(&StopCause::RuntimeGone);
+        Error::Stopped {
+            cause: cause.as_text().into(),
+        }
     }
 }
 
 impl<D, E> Clone for Host<D, E> {
     fn clone(&self) -> Self {
-        Self { inner: self.inner.clone(), engines: PhantomData }
+        Self {
+            inner: self.inner.clone(),
+            engines: PhantomData,
+        }
     }
 }
 

@@ -96,7 +96,10 @@ impl Outbox {
         let Bundles { closed, open } = &mut self.lanes[lane as usize];
         if !open.is_empty() {
             // Copy to an exact-size allocation, so that the buffer is reused.
-            let bundle = Frame { head: Bytes::copy_from_slice(open), body };
+            let bundle = Frame {
+                head: Bytes::copy_from_slice(open),
+                body,
+            };
             open.clear();
             self.backlog.bytes[lane as usize].fetch_add(bundle.len(), Relaxed);
             closed.push_back(bundle);
@@ -104,7 +107,12 @@ impl Outbox {
     }
 
     /// Adds a group's frame to the open bundle of `lane`.
-    pub(crate) fn push(&mut self, group: GroupId, lane: Lane, frame: Frame) -> Result<(), SendError> {
+    pub(crate) fn push(
+        &mut self,
+        group: GroupId,
+        lane: Lane,
+        frame: Frame,
+    ) -> Result<(), SendError> {
         // Control frames are still sent, because they detect that the peer is reachable again.
         if self.backlog.is_unreachable.load(Relaxed) && lane != Lane::Control {
             return Err(SendError::Unreachable);
@@ -131,7 +139,10 @@ impl Outbox {
     }
 
     /// Passes the bundles to the transport. Returns whether bundles remain because the transport's queue is full.
-    pub(crate) fn flush(&mut self, mut send: impl FnMut(Lane, Frame) -> Result<(), SendError>) -> bool {
+    pub(crate) fn flush(
+        &mut self,
+        mut send: impl FnMut(Lane, Frame) -> Result<(), SendError>,
+    ) -> bool {
         let mut is_blocked = false;
         for lane in LANES {
             self.close(lane, Bytes::new());
@@ -162,10 +173,15 @@ mod tests {
     #[test]
     fn flush_after_full_transport_keeps_order_and_size_limit() {
         let (mut outbox, mut bundles) = (Outbox::new(10_000), Vec::new());
-        let frame = |bytes: usize| Frame { head: "head".into(), body: vec![7; bytes].into() };
+        let frame = |bytes: usize| Frame {
+            head: "head".into(),
+            body: vec![7; bytes].into(),
+        };
         let sizes = [0, 100, 4_000, 4_000, 4_000, 9_982, 1, 5_000, 2];
         for (group, bytes) in (0..).zip(sizes) {
-            outbox.push(GroupId(group), Lane::Data, frame(bytes)).unwrap();
+            outbox
+                .push(GroupId(group), Lane::Data, frame(bytes))
+                .unwrap();
         }
         assert!(outbox.flush(|_, _| Err(SendError::Full)));
         assert!(!outbox.flush(|_, bundle| {
@@ -174,19 +190,34 @@ mod tests {
         }));
         assert!(bundles.len() < sizes.len() && bundles.iter().all(|bundle| bundle.len() <= 10_000));
         let items = bundles.into_iter().flat_map(Items::of).map(Result::unwrap);
-        assert!(items.eq((0..).zip(sizes).map(|(group, bytes)| Item::Frame(GroupId(group), frame(bytes)))));
+        assert!(
+            items.eq((0..)
+                .zip(sizes)
+                .map(|(group, bytes)| Item::Frame(GroupId(group), frame(bytes))))
+        );
     }
 
     #[test]
     fn children_share_limit_and_reachability_of_parent() {
         let mut parent = Outbox::new(usize::MAX);
         let [mut first, mut second] = [parent.child(), parent.child()];
-        let frame = |bytes: usize| Frame { head: "head".into(), body: vec![7; bytes].into() };
-        first.push(GroupId(1), Lane::Data, frame(LANE_BYTES_MAX)).unwrap();
-        assert_eq!(second.push(GroupId(2), Lane::Data, frame(1)), Err(SendError::Full));
+        let frame = |bytes: usize| Frame {
+            head: "head".into(),
+            body: vec![7; bytes].into(),
+        };
+        first
+            .push(GroupId(1), Lane::Data, frame(LANE_BYTES_MAX))
+            .unwrap();
+        assert_eq!(
+            second.push(GroupId(2), Lane::Data, frame(1)),
+            Err(SendError::Full)
+        );
         assert!(parent.append(&mut first) && !parent.append(&mut second));
         assert!(!parent.flush(|_, _| Err(SendError::Unreachable)));
-        assert_eq!(second.push(GroupId(2), Lane::Data, frame(1)), Err(SendError::Unreachable));
+        assert_eq!(
+            second.push(GroupId(2), Lane::Data, frame(1)),
+            Err(SendError::Unreachable)
+        );
         parent.set_unreachable(false);
         assert_eq!(second.push(GroupId(2), Lane::Data, frame(1)), Ok(()));
     }

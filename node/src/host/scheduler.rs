@@ -126,7 +126,12 @@ impl Scheduler {
 
     /// Runs `future` until it completes or panics. Drops it if the scheduler is closed, like a runtime that has shut down. `state` is the
     /// memory that most polls of `future` use.
-    pub(crate) fn spawn(self: &Arc<Self>, group: GroupId, future: BoxFuture<'static, ()>, state: Region) {
+    pub(crate) fn spawn(
+        self: &Arc<Self>,
+        group: GroupId,
+        future: BoxFuture<'static, ()>,
+        state: Region,
+    ) {
         let job = Arc::new(Job {
             state: AtomicU8::new(WOKEN),
             regions: [Region::of(&*future), state],
@@ -136,7 +141,11 @@ impl Scheduler {
             scheduler: self.clone(),
         });
         lock(&self.jobs).insert(job.id, job.clone());
-        if self.is_closed.load(SeqCst) { self.end(&job) } else { self.schedule(job) }
+        if self.is_closed.load(SeqCst) {
+            self.end(&job)
+        } else {
+            self.schedule(job)
+        }
     }
 
     /// Drops all futures, and ends the workers. Waits for the polls in progress.
@@ -176,14 +185,18 @@ impl Scheduler {
     /// Wakes one idle worker, if there is any. Prefers the worker `first`.
     fn wake_idle_worker(&self, first: usize) {
         if self.idle.load(SeqCst) > 0 {
-            let waker = (first..self.slots.len()).chain(0..first).find_map(|number| self.take_waker(number));
+            let waker = (first..self.slots.len())
+                .chain(0..first)
+                .find_map(|number| self.take_waker(number));
             waker.into_iter().for_each(Waker::wake);
         }
     }
 
     /// Marks a worker as not idle. Returns its waker if it was idle.
     fn take_waker(&self, number: usize) -> Option<Waker> {
-        lock(&self.slots[number].waker).take().inspect(|_| _ = self.idle.fetch_sub(1, SeqCst))
+        lock(&self.slots[number].waker)
+            .take()
+            .inspect(|_| _ = self.idle.fetch_sub(1, SeqCst))
     }
 
     /// Polls the jobs that are now in the queue `number`, up to [`ROUND_JOBS_MAX`].
@@ -194,7 +207,9 @@ impl Scheduler {
             let mut jobs = lock(queue);
             let Some(job) = jobs.pop_front() else { return };
             let next = jobs.front().map(|next| next.regions);
-            jobs.get(1).into_iter().for_each(|later| Region::of(&**later).prefetch());
+            jobs.get(1)
+                .into_iter()
+                .for_each(|later| Region::of(&**later).prefetch());
             drop(jobs);
             next.into_iter().flatten().for_each(Region::prefetch);
             self.poll(job);
@@ -205,7 +220,11 @@ impl Scheduler {
     fn poll(&self, job: Arc<Job>) {
         job.state.swap(RUNNING, AcqRel);
         let waker = Waker::from(job.clone());
-        let poll = || lock(&job.future).as_mut().map(|it| it.as_mut().poll(&mut Context::from_waker(&waker)));
+        let poll = || {
+            lock(&job.future)
+                .as_mut()
+                .map(|it| it.as_mut().poll(&mut Context::from_waker(&waker)))
+        };
         if caught(poll) != Ok(Some(Poll::Pending)) {
             self.end(&job);
         } else if job.state.fetch_and(!RUNNING, AcqRel) & WOKEN != 0 {
@@ -221,7 +240,8 @@ impl Scheduler {
     /// a later queue, and block in that job. The lock of the later queue then makes the new value of `requeued` visible.
     fn has_ready_job(&self) -> bool {
         let requeued = self.requeued.load(Relaxed);
-        self.slots.iter().any(|slot| !lock(&slot.queue).is_empty()) || self.requeued.load(Relaxed) != requeued
+        self.slots.iter().any(|slot| !lock(&slot.queue).is_empty())
+            || self.requeued.load(Relaxed) != requeued
     }
 }
 
@@ -249,7 +269,11 @@ impl Worker {
                 // `yield_now` schedules the next poll after the runtime has polled its sockets.
                 let _pending = pin!(yield_now()).poll(cx);
             }
-            if self.scheduler.is_closed.load(SeqCst) { Poll::Ready(()) } else { Poll::Pending }
+            if self.scheduler.is_closed.load(SeqCst) {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
         });
         // Tokio's budget is meant for one replica. Here it would make the later replicas of a round miss their events.
         unconstrained(rounds).await;
@@ -273,7 +297,11 @@ impl Worker {
             self.other = other;
             scheduler.serve(other);
         }
-        AFTER_ROUND.replace(outer).into_iter().flatten().for_each(Waker::wake);
+        AFTER_ROUND
+            .replace(outer)
+            .into_iter()
+            .flatten()
+            .for_each(Waker::wake);
         let mut registered = lock(&slots[self.number].waker);
         if registered.replace(waker.clone()).is_none() {
             scheduler.idle.fetch_add(1, SeqCst);
@@ -307,7 +335,11 @@ impl Wake for AfterRound {
 
     fn wake_by_ref(self: &Arc<Self>) {
         let defer = |wakers: &RefCell<Option<Vec<Waker>>>| {
-            wakers.borrow_mut().as_mut().map(|wakers| wakers.push(self.0.clone())).is_some()
+            wakers
+                .borrow_mut()
+                .as_mut()
+                .map(|wakers| wakers.push(self.0.clone()))
+                .is_some()
         };
         // A thread that is exiting has lost its thread-local, and runs no round.
         if AFTER_ROUND.try_with(defer) != Ok(true) {

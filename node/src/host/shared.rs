@@ -9,7 +9,9 @@ use std::task::Waker;
 use std::time::Duration;
 
 use consensus_api::internal::lock;
-use consensus_api::{Clock, Frame, GroupId, Lane, NodeId, Prng, SendError, Time, Timing, Transport};
+use consensus_api::{
+    Clock, Frame, GroupId, Lane, NodeId, Prng, SendError, Time, Timing, Transport,
+};
 use replica::internal::StopCause;
 use tokio::sync::Notify;
 
@@ -69,7 +71,10 @@ pub(crate) struct Counts {
 impl Counts {
     /// Returns the number of replicas that are not quiescent, and at least 1.
     pub(crate) fn awake(&self) -> usize {
-        self.running.load(Relaxed).saturating_sub(self.quiescent.load(Relaxed)).max(1)
+        self.running
+            .load(Relaxed)
+            .saturating_sub(self.quiescent.load(Relaxed))
+            .max(1)
     }
 }
 
@@ -95,19 +100,31 @@ pub(crate) struct Peer {
 
 impl Peers {
     pub(crate) const fn new(settings: Settings, random: Prng) -> Self {
-        Self { by_node: BTreeMap::new(), waker: None, settings, random }
+        Self {
+            by_node: BTreeMap::new(),
+            waker: None,
+            settings,
+            random,
+        }
     }
 
     /// Returns a peer in order to send to it, and wakes the host's task. Creates the peer if needed, and queues its first host heartbeat.
     pub(crate) fn for_sending(&mut self, node: NodeId) -> &mut Peer {
         self.waker.take().into_iter().for_each(Waker::wake);
         self.by_node.entry(node).or_insert_with(|| {
-            let (mut outbox, mut link) =
-                (Outbox::new(self.settings.frame_bytes_max), Link::new(self.random.roll()));
+            let (mut outbox, mut link) = (
+                Outbox::new(self.settings.frame_bytes_max),
+                Link::new(self.random.roll()),
+            );
             if self.settings.quiesce_after.is_some() {
                 outbox.signal(&link.next_heartbeat());
             }
-            Peer { outbox, link, unused_since: None, is_used: false }
+            Peer {
+                outbox,
+                link,
+                unused_since: None,
+                is_used: false,
+            }
         })
     }
 
@@ -150,7 +167,13 @@ impl Staged {
 
 impl HostShared {
     /// Adds a group's frame to a bundle for `to`, and wakes the host's task.
-    pub(crate) fn send(&self, group: GroupId, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
+    pub(crate) fn send(
+        &self,
+        group: GroupId,
+        to: NodeId,
+        lane: Lane,
+        frame: Frame,
+    ) -> Result<(), SendError> {
         let mutex = &self.staged[self.scheduler.home(group)];
         let mut staged = lock(mutex);
         let result = if let Some(outbox) = staged.outboxes.get_mut(&to) {
@@ -160,7 +183,11 @@ impl HostShared {
             let mut peers = lock(&self.peers);
             let new = peers.for_sending(to).outbox.child();
             staged = lock(mutex);
-            staged.outboxes.entry(to).or_insert(new).push(group, lane, frame)
+            staged
+                .outboxes
+                .entry(to)
+                .or_insert(new)
+                .push(group, lane, frame)
         };
         let is_first = !std::mem::replace(&mut staged.has_frames, true);
         drop(staged);
@@ -171,11 +198,20 @@ impl HostShared {
     }
 
     /// Calls the transport, unless the host has ended.
-    pub(crate) fn with_transport<T>(&self, call: impl FnOnce(&mut dyn Transport) -> T) -> Option<T> {
-        lock(&self.transport).as_mut().map(|transport| call(&mut **transport))
+    pub(crate) fn with_transport<T>(
+        &self,
+        call: impl FnOnce(&mut dyn Transport) -> T,
+    ) -> Option<T> {
+        lock(&self.transport)
+            .as_mut()
+            .map(|transport| call(&mut **transport))
     }
 
     pub(crate) fn wake_task(&self) {
-        lock(&self.peers).waker.take().into_iter().for_each(Waker::wake);
+        lock(&self.peers)
+            .waker
+            .take()
+            .into_iter()
+            .for_each(Waker::wake);
     }
 }

@@ -2,7 +2,9 @@
 
 use std::task::Context;
 
-use consensus_api::{EngineName, GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError};
+use consensus_api::{
+    EngineName, GroupId, GroupStorage, Identity, LogRemoval, RecoveredGroups, StorageError,
+};
 
 use crate::any_log::AnyLog;
 
@@ -34,7 +36,11 @@ impl<G: GroupStorage> GroupStorage for ErasedStorage<G> {
         self.storage.remove(group)
     }
 
-    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
+    fn poll_work(
+        &mut self,
+        cx: &mut Context<'_>,
+        overdue: &mut Vec<GroupId>,
+    ) -> Result<(), StorageError> {
         self.storage.poll_work(cx, overdue)
     }
 }

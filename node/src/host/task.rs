@@ -101,7 +101,11 @@ impl Task {
         if shared.stopped.get().is_some() {
             self.stop_all();
         }
-        let retry_at = if self.flush() { now + RETRY_INTERVAL } else { Time::MAX };
+        let retry_at = if self.flush() {
+            now + RETRY_INTERVAL
+        } else {
+            Time::MAX
+        };
         self.drive_storage(cx);
         is_busy |= self.timer.poll(self.heartbeat_at.min(retry_at));
         if is_busy {
@@ -116,7 +120,10 @@ impl Task {
             return;
         }
         let (state, mut arrivals) = (self.state.clone(), std::mem::take(&mut self.arrivals));
-        let (mailboxes, bytes) = (lock(&state.shared.mailboxes), &state.shared.counts.queued_bytes);
+        let (mailboxes, bytes) = (
+            lock(&state.shared.mailboxes),
+            &state.shared.counts.queued_bytes,
+        );
         let group_zero = mailboxes.get(&GroupId::ZERO);
         for arrival in arrivals.drain(..) {
             match &arrival {
@@ -125,7 +132,9 @@ impl Task {
                     continue;
                 }
                 TransportEvent::Frame { from, .. } if !self.echoes_heartbeats(*from) => {
-                    group_zero.iter().for_each(|group_zero| group_zero.notify(Notices::WAKE));
+                    group_zero
+                        .iter()
+                        .for_each(|group_zero| group_zero.notify(Notices::WAKE));
                 }
                 TransportEvent::Connected(peer) | TransportEvent::Unreachable(peer) => {
                     self.report_connection(*peer, &arrival, &mailboxes);
@@ -137,7 +146,9 @@ impl Task {
                 }
                 _ => {}
             }
-            group_zero.into_iter().for_each(|group_zero| group_zero.deliver(arrival.clone(), bytes));
+            group_zero
+                .into_iter()
+                .for_each(|group_zero| group_zero.deliver(arrival.clone(), bytes));
         }
         self.arrivals = arrivals;
     }
@@ -145,14 +156,19 @@ impl Task {
     /// Returns whether `peer` echoes host heartbeats. If it does not, each of its frames wakes the receiving group, which then keeps
     /// sending its own heartbeats.
     fn echoes_heartbeats(&self, peer: NodeId) -> bool {
-        lock(&self.state.shared.peers).link(peer).is_some_and(|link| link.echoed_at.is_some())
+        lock(&self.state.shared.peers)
+            .link(peer)
+            .is_some_and(|link| link.echoed_at.is_some())
     }
 
     /// Passes a connection event to the groups other than 0. With host heartbeats on, groups get `Connected` only after the peer's
     /// quiescence records are confirmed.
     fn report_connection(&self, node: NodeId, arrival: &TransportEvent, mailboxes: &Mailboxes) {
         let shared = &self.state.shared;
-        let (mut peers, is_lost) = (lock(&shared.peers), matches!(arrival, TransportEvent::Unreachable(_)));
+        let (mut peers, is_lost) = (
+            lock(&shared.peers),
+            matches!(arrival, TransportEvent::Unreachable(_)),
+        );
         let has_host_heartbeats = shared.settings.quiesce_after.is_some();
         if peers.link(node).is_none() {
             return;
@@ -194,11 +210,16 @@ impl Task {
             match item {
                 // Frames for a group that does not run here are dropped. Engines tolerate lost frames.
                 Ok(Item::Frame(group, frame)) => {
-                    let Some(mailbox) = mailboxes.get(&group) else { continue };
+                    let Some(mailbox) = mailboxes.get(&group) else {
+                        continue;
+                    };
                     if !echoes {
                         mailbox.notify(Notices::WAKE);
                     }
-                    mailbox.deliver(TransportEvent::Frame { from, frame }, &shared.counts.queued_bytes);
+                    mailbox.deliver(
+                        TransportEvent::Frame { from, frame },
+                        &shared.counts.queued_bytes,
+                    );
                 }
                 Ok(Item::Signal(signal)) if shared.settings.quiesce_after.is_some() => {
                     self.handle_signal(now, from, signal, mailboxes);
@@ -267,22 +288,27 @@ impl Task {
         let nodes: Vec<NodeId> = lock(&shared.peers).by_node.keys().copied().collect();
         for node in nodes {
             let mut peers = lock(&shared.peers);
-            let Some(peer) = peers.by_node.get_mut(&node) else { continue };
+            let Some(peer) = peers.by_node.get_mut(&node) else {
+                continue;
+            };
             if shared.settings.quiesce_after.is_some() {
                 if !has_backlog {
-                    peer.link.check_timeouts(now, timing.election_timeout_min, &mut self.actions);
+                    peer.link
+                        .check_timeouts(now, timing.election_timeout_min, &mut self.actions);
                 }
                 peer.outbox.signal(&peer.link.next_heartbeat());
             }
             if std::mem::take(&mut peer.is_used) || !peer.link.is_empty() {
                 peer.unused_since = peer.unused_since.map(|_| now);
             }
-            if peer
-                .unused_since
-                .is_some_and(|since| now.since(since) >= timing.election_timeout_max * UNUSED_TIMEOUTS)
-            {
+            if peer.unused_since.is_some_and(|since| {
+                now.since(since) >= timing.election_timeout_max * UNUSED_TIMEOUTS
+            }) {
                 peers.by_node.remove(&node);
-                shared.staged.iter().for_each(|staged| lock(staged).remove(node));
+                shared
+                    .staged
+                    .iter()
+                    .for_each(|staged| lock(staged).remove(node));
                 shared.with_transport(|transport| transport.forget(node));
             }
             drop(peers);
@@ -294,10 +320,15 @@ impl Task {
     fn flush(&self) -> bool {
         let shared = &self.state.shared;
         let mut peers = lock(&shared.peers);
-        shared.staged.iter().for_each(|staged| lock(staged).move_to(&mut peers));
+        shared
+            .staged
+            .iter()
+            .for_each(|staged| lock(staged).move_to(&mut peers));
         let is_blocked = shared.with_transport(|transport| {
             peers.by_node.iter_mut().fold(false, |any, (node, peer)| {
-                peer.outbox.flush(|lane, bundle| transport.send(*node, lane, bundle)) || any
+                peer.outbox
+                    .flush(|lane, bundle| transport.send(*node, lane, bundle))
+                    || any
             })
         });
         is_blocked == Some(true)
@@ -306,16 +337,28 @@ impl Task {
     /// Lets the storage write the submitted batches, and asks the groups that block its compaction to take a snapshot.
     fn drive_storage(&mut self, cx: &mut Context<'_>) {
         let (state, mut overdue) = (self.state.clone(), Vec::new());
-        let result = lock(&state.storage).as_mut().map(|storage| storage.poll_work(cx, &mut overdue));
+        let result = lock(&state.storage)
+            .as_mut()
+            .map(|storage| storage.poll_work(cx, &mut overdue));
         if let Some(Err(error)) = result.filter(|_| state.shared.stopped.get().is_none()) {
-            state.stop(StopCause::Failure(format!("the log could not be written: {error}").into()));
+            state.stop(StopCause::Failure(
+                format!("the log could not be written: {error}").into(),
+            ));
             self.stop_all();
         }
         if !overdue.is_empty() {
             let mailboxes = lock(&state.shared.mailboxes);
             let group_zero_log = GroupId(state.shared.group_zero_log.load(Relaxed));
             for log in overdue {
-                notify(if log == group_zero_log { GroupId::ZERO } else { log }, Notices::COMPACT, &mailboxes);
+                notify(
+                    if log == group_zero_log {
+                        GroupId::ZERO
+                    } else {
+                        log
+                    },
+                    Notices::COMPACT,
+                    &mailboxes,
+                );
             }
         }
     }
@@ -344,7 +387,10 @@ impl Drop for Task {
         let shared = &self.state.shared;
         self.state.stop(StopCause::RuntimeGone);
         shared.scheduler.close();
-        let parts = (lock(&shared.transport).take(), lock(&self.state.storage).take());
+        let parts = (
+            lock(&shared.transport).take(),
+            lock(&self.state.storage).take(),
+        );
         drop(parts);
         shared.pools.machines.close();
         shared.pools.snapshots.close();

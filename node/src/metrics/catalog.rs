@@ -52,5 +52,7 @@ pub(super) const WRITE_SECONDS: Description = Description {
     help: "Time from submitting a batch to the log until it is durable.",
 };
 
-pub(super) const CACHED_BYTES: Description =
-    Description { name: "quorate_cached_bytes", help: "Recent entries held in memory." };
+pub(super) const CACHED_BYTES: Description = Description {
+    name: "quorate_cached_bytes",
+    help: "Recent entries held in memory.",
+};

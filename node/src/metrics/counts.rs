@@ -7,8 +7,9 @@ use crate::metrics::family::{MetricFamily, MetricSample};
 use crate::metrics::histogram::{Buckets, Histogram};
 
 /// The buckets of the write latency, in seconds.
-static WRITE_BUCKETS: Buckets<13> =
-    Buckets::new([0.0001, 0.000_25, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0]);
+static WRITE_BUCKETS: Buckets<13> = Buckets::new([
+    0.0001, 0.000_25, 0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.5, 1.0, 5.0,
+]);
 
 /// The counters and the histogram of a node. A host has a value for each group, so the type is small and allocates nothing.
 #[derive(Clone, Debug)]
@@ -21,7 +22,11 @@ pub(crate) struct Counts {
 
 impl Default for Counts {
     fn default() -> Self {
-        Self { counters: [0; COUNTERS.len()], writes: Histogram::new(&WRITE_BUCKETS), cached_bytes: 0 }
+        Self {
+            counters: [0; COUNTERS.len()],
+            writes: Histogram::new(&WRITE_BUCKETS),
+            cached_bytes: 0,
+        }
     }
 }
 
@@ -41,7 +46,10 @@ impl Counts {
         let mut families = Vec::<MetricFamily>::new();
         for ((description, labels), count) in COUNTERS.iter().zip(self.counters) {
             let sample = MetricSample::of_count("", labels, count);
-            match families.last_mut().filter(|last| last.name == description.name) {
+            match families
+                .last_mut()
+                .filter(|last| last.name == description.name)
+            {
                 Some(last) => last.samples.push(sample),
                 None => families.push(family(*description, "counter", vec![sample])),
             }
@@ -53,8 +61,17 @@ impl Counts {
     }
 }
 
-const fn family(description: Description, kind: &'static str, samples: Vec<MetricSample>) -> MetricFamily {
-    MetricFamily { name: description.name, help: description.help, kind, samples }
+const fn family(
+    description: Description,
+    kind: &'static str,
+    samples: Vec<MetricSample>,
+) -> MetricFamily {
+    MetricFamily {
+        name: description.name,
+        help: description.help,
+        kind,
+        samples,
+    }
 }
 
 #[cfg(test)]
@@ -68,20 +85,33 @@ mod tests {
             counts.record_write(Duration::from_micros(micros));
         }
         let samples = counts.writes.samples();
-        for (bound, count) in [("0.0001", 1), ("0.001", 2), ("0.002", 3), ("5", 3), ("+Inf", 4)] {
+        for (bound, count) in [
+            ("0.0001", 1),
+            ("0.001", 2),
+            ("0.002", 3),
+            ("5", 3),
+            ("+Inf", 4),
+        ] {
             let bucket = MetricSample::of_count("_bucket", &[("le", bound)], count);
             assert!(samples.contains(&bucket), "{bound}: {samples:?}");
         }
-        let totals =
-            samples[samples.len() - 2..].iter().map(|total| format!("{} {:.6}", total.suffix, total.value));
-        assert_eq!(totals.collect::<Vec<_>>(), ["_sum 60.002001", "_count 4.000000"]);
+        let totals = samples[samples.len() - 2..]
+            .iter()
+            .map(|total| format!("{} {:.6}", total.suffix, total.value));
+        assert_eq!(
+            totals.collect::<Vec<_>>(),
+            ["_sum 60.002001", "_count 4.000000"]
+        );
     }
 
     #[test]
     fn bucket_labels_match_their_bounds() {
         let samples = Counts::default().writes.samples();
-        let labels: Vec<_> =
-            samples.iter().flat_map(|sample| &sample.labels).map(|(_, bound)| *bound).collect();
+        let labels: Vec<_> = samples
+            .iter()
+            .flat_map(|sample| &sample.labels)
+            .map(|(_, bound)| *bound)
+            .collect();
         assert_eq!(
             labels.join(" "),
             "0.0001 0.00025 0.0005 0.001 0.002 0.005 0.01 0.02 0.05 0.1 0.5 1 5 +Inf"
@@ -90,6 +120,10 @@ mod tests {
 
     #[test]
     fn counts_of_10_000_groups_fit_into_3_mib() {
-        assert!(10_000 * size_of::<Counts>() <= 3 << 20, "{} bytes for each group", size_of::<Counts>());
+        assert!(
+            10_000 * size_of::<Counts>() <= 3 << 20,
+            "{} bytes for each group",
+            size_of::<Counts>()
+        );
     }
 }

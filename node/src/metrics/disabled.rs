@@ -11,7 +11,10 @@ use crate::metrics::catalog::Series;
 /// Exports nothing.
 pub(super) struct Exporter;
 
-#[allow(clippy::unused_self, reason = "the same signatures as with the feature")]
+#[allow(
+    clippy::unused_self,
+    reason = "the same signatures as with the feature"
+)]
 impl Exporter {
     pub(super) const fn new(_: &Identity, _: Option<GroupId>) -> Self {
         Self

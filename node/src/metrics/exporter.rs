@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use consensus_api::{GroupId, Identity, Role, Time};
 use metrics::{
-    Counter, Gauge, Histogram, Label, Unit, counter, describe_counter, describe_gauge, describe_histogram,
-    gauge, histogram,
+    Counter, Gauge, Histogram, Label, Unit, counter, describe_counter, describe_gauge,
+    describe_histogram, gauge, histogram,
 };
 use replica::Health;
 
@@ -35,20 +35,44 @@ type GaugeValue = fn(&Gauges) -> u64;
 
 /// The name, the description and the value of each gauge.
 const GAUGES: [(&str, &str, GaugeValue); 8] = [
-    ("quorate_is_leader", "1 while this node leads, else 0.", |it| {
-        u64::from(it.engine_status.role == Role::Leader)
+    (
+        "quorate_is_leader",
+        "1 while this node leads, else 0.",
+        |it| u64::from(it.engine_status.role == Role::Leader),
+    ),
+    (
+        "quorate_term",
+        "Highest term known; the round of the ballot with Paxos.",
+        |it| it.engine_status.generation.round,
+    ),
+    (
+        "quorate_round",
+        "The same as quorate_term, under its former name.",
+        |it| it.engine_status.generation.round,
+    ),
+    (
+        "quorate_last_index",
+        "Last entry of this node's log.",
+        |it| it.engine_status.last.0,
+    ),
+    (
+        "quorate_commit_index",
+        "Everything up to this entry is committed.",
+        |it| it.engine_status.commit.0,
+    ),
+    (
+        "quorate_applied_index",
+        "Everything up to this entry is applied.",
+        |it| it.applied.0,
+    ),
+    (
+        "quorate_snapshot_index",
+        "Last entry covered by the newest snapshot.",
+        |it| it.snapshot.0,
+    ),
+    (CACHED_BYTES.name, CACHED_BYTES.help, |it| {
+        it.cached_bytes as u64
     }),
-    ("quorate_term", "Highest term known; the round of the ballot with Paxos.", |it| {
-        it.engine_status.generation.round
-    }),
-    ("quorate_round", "The same as quorate_term, under its former name.", |it| {
-        it.engine_status.generation.round
-    }),
-    ("quorate_last_index", "Last entry of this node's log.", |it| it.engine_status.last.0),
-    ("quorate_commit_index", "Everything up to this entry is committed.", |it| it.engine_status.commit.0),
-    ("quorate_applied_index", "Everything up to this entry is applied.", |it| it.applied.0),
-    ("quorate_snapshot_index", "Last entry covered by the newest snapshot.", |it| it.snapshot.0),
-    (CACHED_BYTES.name, CACHED_BYTES.help, |it| it.cached_bytes as u64),
 ];
 
 impl Exporter {
@@ -63,7 +87,11 @@ impl Exporter {
         Self {
             counters: array::from_fn(|position| {
                 let (description, further) = COUNTERS[position];
-                describe_counter!(description.name, unit_of(description.name), description.help);
+                describe_counter!(
+                    description.name,
+                    unit_of(description.name),
+                    description.help
+                );
                 counter!(description.name, extended(&labels, further))
             }),
             write_seconds: histogram!(WRITE_SECONDS.name, labels.clone()),
@@ -83,7 +111,9 @@ impl Exporter {
             return;
         }
         self.touch_at = now + TOUCH_INTERVAL;
-        self.counters.iter().for_each(|counter| counter.increment(0));
+        self.counters
+            .iter()
+            .for_each(|counter| counter.increment(0));
         if let Some(last_gauges) = self.last_gauges {
             self.set_gauges(&last_gauges);
         }
@@ -110,7 +140,10 @@ impl Exporter {
         }
     }
 
-    #[allow(clippy::cast_precision_loss, reason = "gauges are floats; a log never holds 2^52 entries")]
+    #[allow(
+        clippy::cast_precision_loss,
+        reason = "gauges are floats; a log never holds 2^52 entries"
+    )]
     pub(super) fn set_gauges(&mut self, gauges: &Gauges) {
         self.last_gauges = Some(*gauges);
         for (gauge, (.., value)) in self.gauges.iter().zip(GAUGES) {
@@ -129,7 +162,15 @@ impl Drop for Exporter {
 
 /// Returns `labels`, followed by `further`.
 fn extended(labels: &[Label], further: &[catalog::Label]) -> Vec<Label> {
-    labels.iter().cloned().chain(further.iter().map(|(name, value)| Label::new(*name, *value))).collect()
+    labels
+        .iter()
+        .cloned()
+        .chain(
+            further
+                .iter()
+                .map(|(name, value)| Label::new(*name, *value)),
+        )
+        .collect()
 }
 
 /// Returns the unit that a metric's name states.

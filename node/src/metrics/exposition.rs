@@ -21,7 +21,10 @@ impl Exposition {
     pub fn with_labels(labels: &[Label<'_>]) -> Self {
         let mut common_labels = String::new();
         append_labels(&mut common_labels, labels);
-        Self { text: String::new(), common_labels }
+        Self {
+            text: String::new(),
+            common_labels,
+        }
     }
 
     /// Begins a metric, to which the result adds samples. `kind` is `counter`, `gauge` or `histogram`.
@@ -67,7 +70,13 @@ impl Family<'_> {
         }
     }
 
-    fn write_line(&mut self, suffix: &str, labels: &[Label<'_>], further: &[Label<'_>], value: &dyn Display) {
+    fn write_line(
+        &mut self,
+        suffix: &str,
+        labels: &[Label<'_>],
+        further: &[Label<'_>],
+        value: &dyn Display,
+    ) {
         let mut list = self.page.common_labels.clone();
         append_labels(&mut list, labels);
         append_labels(&mut list, further);
@@ -108,13 +117,17 @@ mod tests {
     fn sample_without_labels_has_no_braces() {
         let mut page = Exposition::default();
         page.counter("jobs_total", "Jobs.", 3);
-        assert_eq!(page.into_text(), "# HELP jobs_total Jobs.\n# TYPE jobs_total counter\njobs_total 3\n");
+        assert_eq!(
+            page.into_text(),
+            "# HELP jobs_total Jobs.\n# TYPE jobs_total counter\njobs_total 3\n"
+        );
     }
 
     #[test]
     fn labels_follow_common_labels_and_are_escaped() {
         let mut page = Exposition::with_labels(&[("cluster", "a\"b\\c\nd"), ("node", "1")]);
-        page.family("up", "gauge", "Up.").sample(&[("peer", "2")], 0.5);
+        page.family("up", "gauge", "Up.")
+            .sample(&[("peer", "2")], 0.5);
         let expected = r#"up{cluster="a\"b\\c\nd",node="1",peer="2"} 0.5"#;
         assert_eq!(page.into_text().lines().last(), Some(expected));
     }

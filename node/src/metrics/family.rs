@@ -34,6 +34,10 @@ impl MetricSample {
         labels: &[(&'static str, &'static str)],
         count: u64,
     ) -> Self {
-        Self { suffix, labels: labels.to_vec(), value: count as f64 }
+        Self {
+            suffix,
+            labels: labels.to_vec(),
+            value: count as f64,
+        }
     }
 }

@@ -17,11 +17,15 @@ pub struct Buckets<const N: usize> {
 impl<const N: usize> Buckets<N> {
     /// Creates buckets from their inclusive upper bounds in seconds, in ascending order.
     pub const fn new(bounds: [f64; N]) -> Self {
-        Self { bounds, labels: OnceLock::new() }
+        Self {
+            bounds,
+            labels: OnceLock::new(),
+        }
     }
 
     fn labels(&self) -> &[String; N] {
-        self.labels.get_or_init(|| self.bounds.map(|bound| bound.to_string()))
+        self.labels
+            .get_or_init(|| self.bounds.map(|bound| bound.to_string()))
     }
 }
 
@@ -39,13 +43,21 @@ pub struct Histogram<const N: usize> {
 impl<const N: usize> Histogram<N> {
     /// Creates an empty histogram.
     pub const fn new(buckets: &'static Buckets<N>) -> Self {
-        Self { buckets, counts: [0; N], total: 0, sum: Duration::ZERO }
+        Self {
+            buckets,
+            counts: [0; N],
+            total: 0,
+            sum: Duration::ZERO,
+        }
     }
 
     /// Counts a duration.
     pub fn record(&mut self, duration: Duration) {
         let seconds = duration.as_secs_f64();
-        let bucket = self.buckets.bounds.partition_point(|bound| *bound < seconds);
+        let bucket = self
+            .buckets
+            .bounds
+            .partition_point(|bound| *bound < seconds);
         if let Some(count) = self.counts.get_mut(bucket) {
             *count += 1;
         }
@@ -59,10 +71,22 @@ impl<const N: usize> Histogram<N> {
         let mut cumulative = 0;
         for (label, count) in self.buckets.labels().iter().zip(self.counts) {
             cumulative += count;
-            samples.push(MetricSample::of_count("_bucket", &[("le", label.as_str())], cumulative));
+            samples.push(MetricSample::of_count(
+                "_bucket",
+                &[("le", label.as_str())],
+                cumulative,
+            ));
         }
-        samples.push(MetricSample::of_count("_bucket", &[("le", "+Inf")], self.total));
-        samples.push(MetricSample { suffix: "_sum", labels: Vec::new(), value: self.sum.as_secs_f64() });
+        samples.push(MetricSample::of_count(
+            "_bucket",
+            &[("le", "+Inf")],
+            self.total,
+        ));
+        samples.push(MetricSample {
+            suffix: "_sum",
+            labels: Vec::new(),
+            value: self.sum.as_secs_f64(),
+        });
         samples.push(MetricSample::of_count("_count", &[], self.total));
         samples
     }
@@ -81,7 +105,8 @@ mod tests {
             histogram.record(Duration::from_millis(millis));
         }
         let mut page = Exposition::default();
-        page.family("h", "histogram", "Help.").samples(&[("To", "a")], &histogram.samples());
+        page.family("h", "histogram", "Help.")
+            .samples(&[("To", "a")], &histogram.samples());
         let expected = [
             r#"h_bucket{To="a",le="0.5"} 1"#,
             r#"h_bucket{To="a",le="1"} 2"#,
@@ -89,6 +114,9 @@ mod tests {
             r#"h_sum{To="a"} 3.25"#,
             r#"h_count{To="a"} 3"#,
         ];
-        assert_eq!(page.into_text().lines().skip(2).collect::<Vec<_>>(), expected);
+        assert_eq!(
+            page.into_text().lines().skip(2).collect::<Vec<_>>(),
+            expected
+        );
     }
 }

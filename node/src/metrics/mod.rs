@@ -15,7 +15,9 @@ pub(crate) mod histogram;
 
 use std::collections::VecDeque;
 
-use consensus_api::{EngineStatus, Error, GroupId, Identity, Index, Lane, NodeId, Role, Time, WriteSeq};
+use consensus_api::{
+    EngineStatus, Error, GroupId, Identity, Index, Lane, NodeId, Role, Time, WriteSeq,
+};
 use replica::Health;
 
 use catalog::Series;
@@ -28,7 +30,10 @@ pub use family::{MetricFamily, MetricSample};
 
 /// The values of a node's gauges.
 #[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "read by the feature only"))]
+#[cfg_attr(
+    not(feature = "metrics"),
+    allow(dead_code, reason = "read by the feature only")
+)]
 pub(crate) struct Gauges {
     pub(crate) engine_status: EngineStatus,
     pub(crate) applied: Index,
@@ -89,7 +94,14 @@ impl Metrics {
     /// Counts a command or a read that failed with `error`.
     pub(crate) fn failed(&mut self, error: &Error) {
         let is_unknown = matches!(error, Error::OutcomeUnknown { .. });
-        self.add(if is_unknown { Series::FailedUnknown } else { Series::FailedRefused }, 1);
+        self.add(
+            if is_unknown {
+                Series::FailedUnknown
+            } else {
+                Series::FailedRefused
+            },
+            1,
+        );
     }
 
     #[inline]
@@ -154,8 +166,10 @@ impl Metrics {
 
     /// Sets the gauges, and counts elections and leader changes.
     pub(crate) fn set_gauges(&mut self, gauges: &Gauges) {
-        let (is_candidate, leader) =
-            (gauges.engine_status.role == Role::Candidate, gauges.engine_status.leader);
+        let (is_candidate, leader) = (
+            gauges.engine_status.role == Role::Candidate,
+            gauges.engine_status.leader,
+        );
         if is_candidate && !self.is_candidate {
             self.add(Series::Elections, 1);
         }

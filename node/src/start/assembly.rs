@@ -47,23 +47,44 @@ impl<E: Engine> Parts<E> {
         group_setup: Option<GroupSetup>,
         runtime: &Handle,
     ) -> Result<NodeShared, StartError> {
-        let Self { mut replica, applier, snapshots, storage, transport, clock, config, .. } = self;
-        let Self { placement, verifies_snapshots, .. } = self;
+        let Self {
+            mut replica,
+            applier,
+            snapshots,
+            storage,
+            transport,
+            clock,
+            config,
+            ..
+        } = self;
+        let Self {
+            placement,
+            verifies_snapshots,
+            ..
+        } = self;
         set_command_schema(&mut replica, service, group_setup.as_ref(), &config);
         let (identity, origin) = (replica.identity().clone(), replica.shared_origin());
-        let group_transport = group_setup.as_ref().map(|group_setup| &group_setup.registration.transport);
+        let group_transport = group_setup
+            .as_ref()
+            .map(|group_setup| &group_setup.registration.transport);
         let group = group_transport.map(|group_transport| group_transport.group);
         let host = group_transport.map(|group_transport| &group_transport.shared);
-        let (budget, requests, receiver) =
-            Budget::channel(config.request_bytes_max, host.map(|host| host.budget.clone()));
+        let (budget, requests, receiver) = Budget::channel(
+            config.request_bytes_max,
+            host.map(|host| host.budget.clone()),
+        );
         let pools = host.map(|host| host.pools.clone());
         let scheduler = host.map(|host| host.scheduler.clone());
         let own_pool = || Pool::new("quorate-read", READ_THREADS, runtime.clone());
-        let pool = pools.as_ref().map_or_else(own_pool, |pools| pools.reads.clone());
+        let pool = pools
+            .as_ref()
+            .map_or_else(own_pool, |pools| pools.reads.clone());
         let (publisher, status) =
             StatusPublisher::new(status_of(&replica, transport.peers()), replica.upgrade());
         let database = applier.database().cloned();
-        let disk_reads = database.clone().map(|database| Box::new(DiskReads::new(database, pool.clone())));
+        let disk_reads = database
+            .clone()
+            .map(|database| Box::new(DiskReads::new(database, pool.clone())));
         let transfer_storage = match &disk_reads {
             Some(disk) => Arc::new(disk.snapshots(
                 snapshots.clone(),
@@ -94,7 +115,8 @@ impl<E: Engine> Parts<E> {
         let (mut worker, feedback) = WorkerPort::new(setup, threads);
         worker.place().map_err(no_thread)?;
         let parts = DriverParts {
-            hosted: group_setup.map(|group_setup| HostedGroup::new(group_setup.registration, &mut replica)),
+            hosted: group_setup
+                .map(|group_setup| HostedGroup::new(group_setup.registration, &mut replica)),
             replica,
             log: storage,
             transport,
@@ -107,12 +129,17 @@ impl<E: Engine> Parts<E> {
         };
         let driver = Box::new(Driver::new(parts, worker, feedback));
         let (state, driver) = (Region::of(&*driver), driver.run().in_current_span());
-        let (group, sender) = (group.unwrap_or(GroupId::ZERO), RequestSender { requests, budget });
+        let (group, sender) = (
+            group.unwrap_or(GroupId::ZERO),
+            RequestSender { requests, budget },
+        );
         match scheduler {
             Some(scheduler) => scheduler.spawn(group, Box::pin(driver), state),
             None => drop(runtime.spawn(driver)),
         }
-        Ok(NodeShared::new(&identity, group, origin, sender, status, &config, resources))
+        Ok(NodeShared::new(
+            &identity, group, origin, sender, status, &config, resources,
+        ))
     }
 }
 
@@ -136,9 +163,15 @@ fn set_command_schema<E: Engine, P, R>(
 fn copy_pools(host: Option<&Pools>, runtime: &Handle) -> CopyPools {
     let Some(host) = host else {
         let pool = Pool::new("quorate-files", FILE_THREADS, runtime.clone());
-        return CopyPools { exports: pool.clone(), chunks: pool };
+        return CopyPools {
+            exports: pool.clone(),
+            chunks: pool,
+        };
     };
-    CopyPools { exports: host.snapshots.clone(), chunks: host.files.clone() }
+    CopyPools {
+        exports: host.snapshots.clone(),
+        chunks: host.files.clone(),
+    }
 }
 
 fn no_thread(_: std::io::Error) -> StartError {

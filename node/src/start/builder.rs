@@ -5,7 +5,9 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use consensus_api::{Clock, Engine, LogStorage, Membership, NodeId, StartError, StateMachine, Transport};
+use consensus_api::{
+    Clock, Engine, LogStorage, Membership, NodeId, StartError, StateMachine, Transport,
+};
 use replica::{ApplyOn, NodeConfig};
 
 use crate::any_log::AnyLog;
@@ -55,7 +57,13 @@ pub struct Builder<S, D, E, L, T> {
 impl<S, D> Builder<S, D, D, NoStorage, NoTransport> {
     pub(crate) fn new(cluster: String, node: NodeId, members: Vec<NodeId>, machine: S) -> Self {
         let settings = Settings::new(cluster, node, members);
-        Self { settings, machine, storage: NoStorage, transport: NoTransport, engines: PhantomData }
+        Self {
+            settings,
+            machine,
+            storage: NoStorage,
+            transport: NoTransport,
+            engines: PhantomData,
+        }
     }
 }
 
@@ -91,9 +99,18 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
     }
 
     /// Rebuilds the builder with another engine type, and with the storage and the transport that `parts` returns.
-    fn map_parts<E2, L2, T2>(self, parts: impl FnOnce(L, T) -> (L2, T2)) -> Builder<S, D, E2, L2, T2> {
+    fn map_parts<E2, L2, T2>(
+        self,
+        parts: impl FnOnce(L, T) -> (L2, T2),
+    ) -> Builder<S, D, E2, L2, T2> {
         let (storage, transport) = parts(self.storage, self.transport);
-        Builder { settings: self.settings, machine: self.machine, storage, transport, engines: PhantomData }
+        Builder {
+            settings: self.settings,
+            machine: self.machine,
+            storage,
+            transport,
+            engines: PhantomData,
+        }
     }
 
     /// Makes the node a group of a host, with the host's clock.
@@ -106,11 +123,12 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         if let Some(seed) = group_setup.simulation_seed {
             // Timing-based placement and threads would make a simulation nondeterministic.
             (self.settings.config.seed, self.settings.verifies_snapshots) = (Some(seed), false);
-            self.settings.config.apply_on = self.settings.config.apply_on.or(Some(if seed % 2 == 0 {
-                ApplyOn::Inline
-            } else {
-                ApplyOn::Thread
-            }));
+            self.settings.config.apply_on =
+                self.settings.config.apply_on.or(Some(if seed % 2 == 0 {
+                    ApplyOn::Inline
+                } else {
+                    ApplyOn::Thread
+                }));
         }
         self.settings.group_setup = Some(group_setup);
         self.settings.engine_options = engine_options;
@@ -195,7 +213,10 @@ impl<S, D, E, L, T> Builder<S, D, E, L, T> {
         let node = self.settings.node;
         run_on_thread(|| self.start())
             .await
-            .map_err(|failure| StartError::Log { node, problem: failure.0 })?
+            .map_err(|failure| StartError::Log {
+                node,
+                problem: failure.0,
+            })?
     }
 
     /// Returns the name of the engine that wrote the storage's log, if the storage knows it.
@@ -267,7 +288,12 @@ mod tests {
 
     #[test]
     fn check_members_node_not_listed_suggests_join() {
-        let error = check_members(NodeId(4), &[1, 2, 3].map(NodeId)).unwrap_err().to_string();
-        assert!(error.contains("a node that was added later starts as a joining node"), "{error}");
+        let error = check_members(NodeId(4), &[1, 2, 3].map(NodeId))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("a node that was added later starts as a joining node"),
+            "{error}"
+        );
     }
 }

@@ -3,8 +3,9 @@
 use std::future::poll_fn;
 
 use consensus_api::{
-    Batch, ClusterName, Engine, EngineName, Generation, Identity, Incarnation, Index, LogStorage, LogSummary,
-    Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StartError, StoreId, WriteSeq,
+    Batch, ClusterName, Engine, EngineName, Generation, Identity, Incarnation, Index, LogStorage,
+    LogSummary, Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StartError,
+    StoreId, WriteSeq,
 };
 
 use crate::start::reconcile::is_checkpoint;
@@ -25,9 +26,12 @@ pub async fn change_engine<Old: Engine, New: Engine>(
     old: (NodeId, impl LogStorage),
     new: (NodeId, impl LogStorage),
 ) -> Result<Index, StartError> {
-    let cluster = ClusterName::new(cluster).ok_or(StartError::ClusterName { name: cluster.to_owned() })?;
+    let cluster = ClusterName::new(cluster).ok_or(StartError::ClusterName {
+        name: cluster.to_owned(),
+    })?;
     let ((old_node, old), (node, new)) = (old, new);
-    let moved = run_on_thread(move || block_on(copy::<Old, New>(cluster, old_node, old, node, new))).await;
+    let moved =
+        run_on_thread(move || block_on(copy::<Old, New>(cluster, old_node, old, node, new))).await;
     moved.map_err(|failure| refuse(node, failure.0))?
 }
 
@@ -42,19 +46,38 @@ async fn copy<Old: Engine, New: Engine>(
     let refuse = |node, problem: &str| refuse(node, problem.to_owned());
     old.attach(&identity(&cluster, old_node, Old::NAME))?;
     let Some(snapshot) = old.snapshots().latest().await? else {
-        return Err(refuse(old_node, "it holds no snapshot to take along; run it until it has taken one"));
+        return Err(refuse(
+            old_node,
+            "it holds no snapshot to take along; run it until it has taken one",
+        ));
     };
     if is_checkpoint(&*snapshot, old_node, &FallbackRuntime::not_needed())? {
-        return Err(refuse(old_node, "its state is on disk; restore a backup on the new engine instead"));
+        return Err(refuse(
+            old_node,
+            "its state is on disk; restore a backup on the new engine instead",
+        ));
     }
-    let membership = members_without_stores(snapshot.mark())
-        .ok_or_else(|| refuse(old_node, "a membership change is in progress; let it end first"))?;
+    let membership = members_without_stores(snapshot.mark()).ok_or_else(|| {
+        refuse(
+            old_node,
+            "a membership change is in progress; let it end first",
+        )
+    })?;
     attach_empty(&cluster, node, New::NAME, &mut new).await?;
     // Generation zero is below every generation of the new engine.
-    let mark = SnapshotMark { index: snapshot.mark().index, generation: Generation::ZERO, membership };
+    let mark = SnapshotMark {
+        index: snapshot.mark().index,
+        generation: Generation::ZERO,
+        membership,
+    };
     let mut copy = new.snapshots().begin(&mark).await?;
     while copy.len() < snapshot.len() {
-        copy.append(snapshot.read_at(copy.len(), SNAPSHOT_CHUNK_BYTES_MAX).await?).await?;
+        copy.append(
+            snapshot
+                .read_at(copy.len(), SNAPSHOT_CHUNK_BYTES_MAX)
+                .await?,
+        )
+        .await?;
     }
     copy.finish().await?;
     begin_after_snapshot(&mut new, mark).await
@@ -73,7 +96,10 @@ pub(crate) async fn attach_empty(
     {
         return Ok(());
     }
-    Err(refuse(node, "it is not empty; choose an empty directory".to_owned()))
+    Err(refuse(
+        node,
+        "it is not empty; choose an empty directory".to_owned(),
+    ))
 }
 
 /// Initializes a new log to follow a snapshot that is already stored. Returns the snapshot's last index.
@@ -82,7 +108,9 @@ pub(crate) async fn begin_after_snapshot(
     mark: SnapshotMark,
 ) -> Result<Index, StartError> {
     let (upto, generation) = (mark.index, mark.generation);
-    let batch: Batch = [Op::SnapshotMark(mark), Op::Compact { upto, generation }].into_iter().collect();
+    let batch: Batch = [Op::SnapshotMark(mark), Op::Compact { upto, generation }]
+        .into_iter()
+        .collect();
     new.submit(WriteSeq(1), batch)?;
     while poll_fn(|cx| new.poll_durable(cx)).await? < WriteSeq(1) {}
     Ok(upto)
@@ -96,19 +124,35 @@ pub(crate) fn refuse(node: NodeId, problem: String) -> StartError {
 /// change.
 fn members_without_stores(mark: &SnapshotMark) -> Option<Membership> {
     let old = &mark.membership;
-    let is_over = !old.is_joint() || old.effective_from().is_some_and(|first| first <= mark.index.next());
+    let is_over = !old.is_joint()
+        || old
+            .effective_from()
+            .is_some_and(|first| first <= mark.index.next());
     let old = old.clone().without_outgoing();
     let none = std::iter::empty;
-    let new = Membership::new(old.voters().iter().copied(), none(), old.learners().iter().copied()).ok()?;
-    let addressed = old.members().try_fold(new, |new, member| match old.address(member) {
-        Some(address) => new.with_address(member, address).ok(),
-        None => Some(new),
-    });
+    let new = Membership::new(
+        old.voters().iter().copied(),
+        none(),
+        old.learners().iter().copied(),
+    )
+    .ok()?;
+    let addressed = old
+        .members()
+        .try_fold(new, |new, member| match old.address(member) {
+            Some(address) => new.with_address(member, address).ok(),
+            None => Some(new),
+        });
     addressed.filter(|_| is_over)
 }
 
 /// Returns the identity of a node whose log is not open yet.
 pub(crate) fn identity(cluster: &ClusterName, node: NodeId, engine: EngineName) -> Identity {
     let (store, incarnation) = (StoreId::default(), Incarnation::default());
-    Identity { cluster: cluster.clone(), node, engine, store, incarnation }
+    Identity {
+        cluster: cluster.clone(),
+        node,
+        engine,
+        store,
+        incarnation,
+    }
 }

@@ -36,16 +36,28 @@ impl DamagedSnapshot {
         if !snapshots.reports_damage() {
             return Ok(None);
         }
-        let read =
-            read_newest(snapshots, fallback).map_err(|Failure(problem)| StartError::Log { node, problem })?;
-        let Some(index) = storage.needed_repair().damaged_snapshot else { return Ok(read.map(|()| None)?) };
+        let read = read_newest(snapshots, fallback)
+            .map_err(|Failure(problem)| StartError::Log { node, problem })?;
+        let Some(index) = storage.needed_repair().damaged_snapshot else {
+            return Ok(read.map(|()| None)?);
+        };
         let cause = match read {
             Ok(()) => format!("it continues a snapshot of entry {index}, which is missing"),
             // The caller names the remedy.
             Err(error) => error.explain().cause,
         };
-        let logged = recovered.outline.snapshot.clone().filter(|mark| mark.index > Index::ZERO);
-        Ok(Some(Self { node, index, logged, is_substitute: recovered.is_substitute, cause }))
+        let logged = recovered
+            .outline
+            .snapshot
+            .clone()
+            .filter(|mark| mark.index > Index::ZERO);
+        Ok(Some(Self {
+            node,
+            index,
+            logged,
+            is_substitute: recovered.is_substitute,
+            cause,
+        }))
     }
 
     /// Returns an applier that has restored no snapshot, the mark to create the replica with, and the snapshot size 0.
@@ -54,15 +66,23 @@ impl DamagedSnapshot {
         machine: Box<dyn StartingMachine>,
         members: &Membership,
     ) -> Result<(Box<AnyApplier>, Option<SnapshotMark>, u64), StartError> {
-        let unusable = |Failure(problem)| StartError::Log { node: self.node, problem };
-        let applier = machine.open(members.clone()).map_err(unusable)?.into_applier();
+        let unusable = |Failure(problem)| StartError::Log {
+            node: self.node,
+            problem,
+        };
+        let applier = machine
+            .open(members.clone())
+            .map_err(unusable)?
+            .into_applier();
         applier.check_database(self.covered()).map_err(unusable)?;
         Ok((applier, self.logged.clone(), 0))
     }
 
     /// Returns the last index that the state machine needs from the snapshot.
     fn covered(&self) -> Index {
-        self.logged.as_ref().map_or(self.index, |mark| mark.index.max(self.index))
+        self.logged
+            .as_ref()
+            .map_or(self.index, |mark| mark.index.max(self.index))
     }
 
     /// Makes `replica` get the state from a peer, unless a database has that state. Fails if no peer can have it.
@@ -81,7 +101,9 @@ impl DamagedSnapshot {
         };
         // The cluster would begin with an empty state in place of its initial state.
         if replica.is_bootstrapping() && !(self.is_substitute && self.logged.is_none()) {
-            return refuse("the snapshot is the initial state of a cluster that is not bootstrapped yet");
+            return refuse(
+                "the snapshot is the initial state of a cluster that is not bootstrapped yet",
+            );
         }
         if applier.database().is_some() && applier.applied() >= self.covered().max(Index(1)) {
             return Ok(());

@@ -9,8 +9,8 @@ use std::thread;
 
 use bytes::{Buf, BufMut, Bytes};
 use consensus_api::{
-    Entry, Failure, Generation, Index, LogSummary, Membership, NodeId, SnapshotMark, SnapshotReader,
-    SnapshotStorage, StartError, record,
+    Entry, Failure, Generation, Index, LogSummary, Membership, NodeId, SnapshotMark,
+    SnapshotReader, SnapshotStorage, StartError, record,
 };
 use replica::StoredOrigin;
 use tokio::runtime::Handle;
@@ -56,7 +56,11 @@ impl Header {
         let membership = Membership::decode(&read_field(from)?).map_err(io::Error::other)?;
         let mut field = read_field(from)?;
         if field.is_empty() {
-            return Ok(Self { hard_state, membership, snapshot: None });
+            return Ok(Self {
+                hard_state,
+                membership,
+                snapshot: None,
+            });
         }
         let (len, index) = (field.try_get_u64_le()?, Index(field.try_get_u64_le()?));
         let generation = Generation::decode(&mut field)?;
@@ -65,13 +69,19 @@ impl Header {
             generation,
             membership: Membership::decode(&field).map_err(io::Error::other)?,
         };
-        Ok(Self { hard_state, membership, snapshot: Some((mark, len)) })
+        Ok(Self {
+            hard_state,
+            membership,
+            snapshot: Some((mark, len)),
+        })
     }
 }
 
 pub(super) fn write_entries(entries: &[Entry], out: &mut dyn Write) -> io::Result<()> {
     let mut records = Vec::new();
-    entries.iter().for_each(|entry| record::encode(entry, &mut records));
+    entries
+        .iter()
+        .for_each(|entry| record::encode(entry, &mut records));
     write_field(&records, out)
 }
 
@@ -93,19 +103,28 @@ fn read_field(from: &mut dyn Read) -> io::Result<Bytes> {
     from.read_exact(&mut len)?;
     let len = u64::from_le_bytes(len);
     let is_complete = from.take(len).read_to_end(&mut bytes)? as u64 == len;
-    if is_complete { Ok(bytes.into()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
+    if is_complete {
+        Ok(bytes.into())
+    } else {
+        Err(io::ErrorKind::UnexpectedEof.into())
+    }
 }
 
 /// Returns the mark of a deferred replay up to `last`. It has no members, so it differs from the mark of the snapshot that replaces it.
 pub(super) fn mark_of(last: Index) -> SnapshotMark {
-    SnapshotMark { index: last, ..SnapshotMark::default() }
+    SnapshotMark {
+        index: last,
+        ..SnapshotMark::default()
+    }
 }
 
 /// Returns whether `snapshot` is a deferred replay. Blocks.
 pub(super) fn is_deferred(snapshot: &dyn SnapshotReader, fallback: &FallbackRuntime) -> bool {
     let mut magic = [0; MAGIC.len()];
     *snapshot.mark() == mark_of(snapshot.mark().index)
-        && ReadSnapshot::new(snapshot, fallback).read_exact(&mut magic).is_ok()
+        && ReadSnapshot::new(snapshot, fallback)
+            .read_exact(&mut magic)
+            .is_ok()
         && magic == *MAGIC
 }
 
@@ -120,7 +139,10 @@ pub(super) fn complete(
     node: NodeId,
     fallback: &FallbackRuntime,
 ) -> Result<Completed, StartError> {
-    tracing::info!(last = mark.index.0, "completing the recovery: applying the entries of the survivor");
+    tracing::info!(
+        last = mark.index.0,
+        "completing the recovery: applying the entries of the survivor"
+    );
     // A state machine may block in `apply`, which is not allowed on a thread of the runtime.
     let on_thread = || {
         let runtime = Handle::current();
@@ -128,19 +150,31 @@ pub(super) fn complete(
             let _guard = runtime.enter();
             replay(machine, deferred, (snapshots, mark), node)
         };
-        thread::scope(|scope| thread::Builder::new().spawn_scoped(scope, work).map(|work| work.join().ok()))
+        thread::scope(|scope| {
+            thread::Builder::new()
+                .spawn_scoped(scope, work)
+                .map(|work| work.join().ok())
+        })
     };
     let failed = |cause: &str| refuse(node, format!("the recovery cannot be completed: {cause}"));
-    let joined = fallback.within(on_thread).map_err(|failure| failed(&failure.0))?;
-    let replayed =
-        joined.map_err(|error| failed(&error.to_string()))?.ok_or_else(|| failed("it panicked"))?;
+    let joined = fallback
+        .within(on_thread)
+        .map_err(|failure| failed(&failure.0))?;
+    let replayed = joined
+        .map_err(|error| failed(&error.to_string()))?
+        .ok_or_else(|| failed("it panicked"))?;
     let (machine, saved) = replayed.map_err(|error| match error {
         StartError::Log { problem, .. } => failed(&problem),
         error => error,
     })?;
-    let newest = fallback.wait(|| snapshots.latest()).map_err(|failure| failed(&failure.0))??;
+    let newest = fallback
+        .wait(|| snapshots.latest())
+        .map_err(|failure| failed(&failure.0))??;
     let newest = newest.filter(|newest| *newest.mark() == saved);
-    Ok((machine, newest.ok_or_else(|| failed("the storage did not replace the snapshot"))?))
+    Ok((
+        machine,
+        newest.ok_or_else(|| failed("the storage did not replace the snapshot"))?,
+    ))
 }
 
 /// Restores the survivor's snapshot into `machine`, applies its entries, and saves the state as the
@@ -154,15 +188,24 @@ fn replay(
     let unreadable = |error: io::Error| refuse(node, format!("its snapshot: {error}"));
     let fallback = FallbackRuntime::not_needed();
     let mut from = ReadSnapshot::new(&*deferred, &fallback);
-    let Header { hard_state, membership, snapshot } = Header::read_from(&mut from).map_err(unreadable)?;
+    let Header {
+        hard_state,
+        membership,
+        snapshot,
+    } = Header::read_from(&mut from).map_err(unreadable)?;
     let mut summary = LogSummary::default();
     summary.hard_state = Some(hard_state);
     let origin = StoredOrigin::recover(&mut summary, node)?.shared;
-    let mut opened = machine.open(membership).map_err(|Failure(problem)| refuse(node, problem))?;
+    let mut opened = machine
+        .open(membership)
+        .map_err(|Failure(problem)| refuse(node, problem))?;
     let mut replay = Replay::new(opened.applier(), node, deferred.mark().index, &origin)?;
     if let Some((mark, len)) = snapshot {
         let mut snapshot = (&mut from).take(len);
-        replay.applier.restore(mark, &mut snapshot).map_err(|Failure(problem)| refuse(node, problem))?;
+        replay
+            .applier
+            .restore(mark, &mut snapshot)
+            .map_err(|Failure(problem)| refuse(node, problem))?;
         // The state machine may stop reading before the end of the snapshot.
         io::copy(&mut snapshot, &mut io::sink()).map_err(unreadable)?;
     }
@@ -197,12 +240,20 @@ mod tests {
             let mut random = Prng(seed);
             let membership = Membership::of_voters((1..=1 + random.below(5)).map(NodeId)).unwrap();
             let generation = Generation::new(random.below(9), NodeId(1));
-            let mark =
-                SnapshotMark { index: Index(random.below(99)), generation, membership: membership.clone() };
+            let mark = SnapshotMark {
+                index: Index(random.below(99)),
+                generation,
+                membership: membership.clone(),
+            };
             let hard_state = vec![7; random.below(9) as usize].into();
-            let header = Header { hard_state, membership, snapshot: (seed % 2 == 0).then_some((mark, seed)) };
-            let entries: Vec<_> =
-                (1..=random.below(4)).map(|at| Entry::noop(generation, Index(at))).collect();
+            let header = Header {
+                hard_state,
+                membership,
+                snapshot: (seed % 2 == 0).then_some((mark, seed)),
+            };
+            let entries: Vec<_> = (1..=random.below(4))
+                .map(|at| Entry::noop(generation, Index(at)))
+                .collect();
             let mut bytes = Vec::new();
             header.write_to(&mut bytes).unwrap();
             write_entries(&entries, &mut bytes).unwrap();

@@ -15,6 +15,9 @@ pub struct EngineKind {
 impl EngineKind {
     /// Returns the kind of the engine `E`.
     pub const fn of<E: Engine>() -> Self {
-        Self { name: E::NAME, capabilities: E::CAPABILITIES }
+        Self {
+            name: E::NAME,
+            capabilities: E::CAPABILITIES,
+        }
     }
 }

@@ -25,7 +25,10 @@ impl<D, E> Host<D, E> {
     /// [`StartError`] if the system has no source of randomness.
     #[doc(hidden)]
     pub fn random(&self) -> Result<u64, StartError> {
-        self.inner.simulation.as_ref().map_or_else(random_u64, |random| Ok(lock(random).roll()))
+        self.inner
+            .simulation
+            .as_ref()
+            .map_or_else(random_u64, |random| Ok(lock(random).roll()))
     }
 
     /// Returns a builder for this host's replica of a group. The arguments are the group's ID, the IDs of all its initial members including
@@ -92,7 +95,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
     #[doc(hidden)]
     #[must_use]
     pub fn replacement_log(mut self, log: GroupId) -> Self {
-        self.replacement_log = Some(log).filter(|log| self.group == GroupId::ZERO && *log != GroupId::ZERO);
+        self.replacement_log =
+            Some(log).filter(|log| self.group == GroupId::ZERO && *log != GroupId::ZERO);
         self
     }
 
@@ -147,10 +151,18 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         let shared = &inner.state.shared;
         if config.timing() != shared.settings.timing {
             let problem = "or an election timeout differs from the host's; all groups share the host heartbeats, so use the same values here and in `group_config`";
-            return Err(StartError::Options { field: "heartbeat", problem });
+            return Err(StartError::Options {
+                field: "heartbeat",
+                problem,
+            });
         }
         // Validate before the group's log is created.
-        config.check_with_transport(shared.settings.frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
+        config.check_with_transport(
+            shared
+                .settings
+                .frame_bytes_max
+                .saturating_sub(OVERHEAD_BYTES),
+        )?;
         if !joins {
             check_members(node, &members)?;
         }
@@ -158,7 +170,10 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             .map_err(|error| error.to_start_error(group))?;
         registration.transport.is_detached = is_detached;
         let log_number = replacement_log.unwrap_or(group);
-        let log = lock(&inner.state.storage).as_mut().ok_or(StorageError::Poisoned)?.log(log_number)?;
+        let log = lock(&inner.state.storage)
+            .as_mut()
+            .ok_or(StorageError::Poisoned)?
+            .log(log_number)?;
         if group == GroupId::ZERO {
             shared.group_zero_log.store(log_number.0, Relaxed);
         }
@@ -171,7 +186,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             has_replacement_log: replacement_log.is_some(),
             lineage,
         };
-        let builder = Builder::<S, D, D, _, _>::new(host.cluster().to_string(), node, members, machine);
+        let builder =
+            Builder::<S, D, D, _, _>::new(host.cluster().to_string(), node, members, machine);
         let builder = builder
             .storage(log)
             .transport(transport)
@@ -179,7 +195,9 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             .config(config)
             .hosted(group_setup, engine_options);
         let _guard = inner.runtime.enter();
-        if joins { builder.join() } else { builder }.start().map_err(|error| error.in_group(group))
+        if joins { builder.join() } else { builder }
+            .start()
+            .map_err(|error| error.in_group(group))
     }
 
     /// Starts the replica like [`start`](Self::start), but restores its state on another thread, so that the runtime keeps running.
@@ -194,7 +212,10 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
         let group = self.group;
         run_on_thread(|| self.start())
             .await
-            .map_err(|failure| StartError::Group { group, problem: failure.0 })?
+            .map_err(|failure| StartError::Group {
+                group,
+                problem: failure.0,
+            })?
     }
 }
 

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::{fmt, thread};
 
 use consensus_api::{
-    Clock, ClusterName, GroupStorage, Identity, Incarnation, NodeId, Prng, StartError, StoreId, Transport,
+    Clock, ClusterName, GroupStorage, Identity, Incarnation, NodeId, Prng, StartError, StoreId,
+    Transport,
 };
 use replica::NodeConfig;
 use replica::internal::log_field;
@@ -50,7 +51,12 @@ impl<D> Host<D, D> {
             group_config,
             simulation_seed: None,
         };
-        HostBuilder { setup, storage: NoStorage, transport: NoTransport, engines: PhantomData }
+        HostBuilder {
+            setup,
+            storage: NoStorage,
+            transport: NoTransport,
+            engines: PhantomData,
+        }
     }
 }
 
@@ -76,13 +82,23 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
     /// Sets the storage for the logs of all groups.
     #[must_use]
     pub fn storage<G2>(self, storage: G2) -> HostBuilder<D, E, G2, T> {
-        HostBuilder { setup: self.setup, storage, transport: self.transport, engines: PhantomData }
+        HostBuilder {
+            setup: self.setup,
+            storage,
+            transport: self.transport,
+            engines: PhantomData,
+        }
     }
 
     /// Sets the transport to the other hosts. Any transport works, because the host multiplexes the groups.
     #[must_use]
     pub fn transport<T2>(self, transport: T2) -> HostBuilder<D, E, G, T2> {
-        HostBuilder { setup: self.setup, storage: self.storage, transport, engines: PhantomData }
+        HostBuilder {
+            setup: self.setup,
+            storage: self.storage,
+            transport,
+            engines: PhantomData,
+        }
     }
 
     /// Selects the engine of all groups, instead of the default engine.
@@ -136,17 +152,24 @@ impl<D, E, G, T> HostBuilder<D, E, G, T> {
         G: GroupStorage,
         T: Transport,
     {
-        let problem =
-            "is a choice that cannot name its engine before a node starts; name one with `.engine::<E>()`";
-        let engine = E::name(self.storage.engine()?.as_deref())
-            .ok_or(StartError::Options { field: "engine", problem })?;
+        let problem = "is a choice that cannot name its engine before a node starts; name one with `.engine::<E>()`";
+        let engine = E::name(self.storage.engine()?.as_deref()).ok_or(StartError::Options {
+            field: "engine",
+            problem,
+        })?;
         let inner = start(
             self.setup,
             engine,
-            Box::new(ErasedStorage { storage: self.storage, engine }),
+            Box::new(ErasedStorage {
+                storage: self.storage,
+                engine,
+            }),
             Box::new(self.transport),
         )?;
-        Ok(Host { inner: Arc::new(inner), engines: PhantomData })
+        Ok(Host {
+            inner: Arc::new(inner),
+            engines: PhantomData,
+        })
     }
 }
 
@@ -157,7 +180,14 @@ fn start(
     mut storage: AnyStorage,
     mut transport: Box<dyn Transport>,
 ) -> Result<HostInner, StartError> {
-    let HostSetup { cluster, node, clock, config, group_config, simulation_seed } = setup;
+    let HostSetup {
+        cluster,
+        node,
+        clock,
+        config,
+        group_config,
+        simulation_seed,
+    } = setup;
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
     let (options, frame_bytes_max) = (&group_config, transport.frame_bytes_max());
     config.check()?;
@@ -179,7 +209,11 @@ fn start(
 
     let timing = options.timing();
     let quiesces = config.rests && timing.election_timeout_min / HEARTBEATS_MIN >= timing.heartbeat;
-    let quiesce_after = quiesces.then(|| timing.heartbeat.saturating_mul(config.rest_after_heartbeats));
+    let quiesce_after = quiesces.then(|| {
+        timing
+            .heartbeat
+            .saturating_mul(config.rest_after_heartbeats)
+    });
     let settings = Settings {
         node,
         timing,
@@ -190,13 +224,31 @@ fn start(
         is_substitute: recovered.is_substitute,
     };
     let cores = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let pool =
-        |name, threads| Pool::new(name, if simulation_seed.is_some() { 0 } else { threads }, runtime.clone());
-    let machines = pool("quorate-apply", if config.threads == 0 { cores } else { config.threads });
+    let pool = |name, threads| {
+        Pool::new(
+            name,
+            if simulation_seed.is_some() {
+                0
+            } else {
+                threads
+            },
+            runtime.clone(),
+        )
+    };
+    let machines = pool(
+        "quorate-apply",
+        if config.threads == 0 {
+            cores
+        } else {
+            config.threads
+        },
+    );
     let scheduler = start_workers(&runtime, simulation_seed);
     let shared = Arc::new(HostShared {
         settings,
-        staged: (0..scheduler.worker_count()).map(|_| Mutex::default()).collect(),
+        staged: (0..scheduler.worker_count())
+            .map(|_| Mutex::default())
+            .collect(),
         scheduler,
         clock: clock.unwrap_or_else(|| Arc::new(SystemClock::new())),
         pools: Arc::new(Pools {
@@ -215,25 +267,47 @@ fn start(
         transport: Mutex::new(Some(transport)),
     });
     let state = Arc::new(HostState::new(shared, storage));
-    recovered.notes.iter().for_each(|warning| state.warn(warning));
+    recovered
+        .notes
+        .iter()
+        .for_each(|warning| state.warn(warning));
     let (running, ended) = watch::channel(());
-    runtime.spawn(Task::new(state.clone(), running).run().instrument(span.clone()));
+    runtime.spawn(
+        Task::new(state.clone(), running)
+            .run()
+            .instrument(span.clone()),
+    );
     let simulation = simulation_seed.map(|_| Mutex::new(random));
-    Ok(HostInner { identity, state, group_config, simulation, interned: Arc::default(), runtime, ended })
+    Ok(HostInner {
+        identity,
+        state,
+        group_config,
+        simulation,
+        interned: Arc::default(),
+        runtime,
+        ended,
+    })
 }
 
 /// Spawns a worker for each thread of `runtime`. A simulation has one thread, so its seed selects the number of workers.
 fn start_workers(runtime: &Handle, simulation_seed: Option<u64>) -> Arc<Scheduler> {
-    let count =
-        simulation_seed.map_or_else(|| runtime.metrics().num_workers(), |seed| 1 + (seed % 3) as usize);
+    let count = simulation_seed.map_or_else(
+        || runtime.metrics().num_workers(),
+        |seed| 1 + (seed % 3) as usize,
+    );
     let scheduler = Scheduler::new(count);
-    scheduler.workers().for_each(|worker| drop(runtime.spawn(worker.run())));
+    scheduler
+        .workers()
+        .for_each(|worker| drop(runtime.spawn(worker.run())));
     scheduler
 }
 
 impl<D, E, G, T> fmt::Debug for HostBuilder<D, E, G, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let HostSetup { cluster, node, .. } = &self.setup;
-        f.debug_struct("HostBuilder").field("cluster", cluster).field("node", node).finish_non_exhaustive()
+        f.debug_struct("HostBuilder")
+            .field("cluster", cluster)
+            .field("node", node)
+            .finish_non_exhaustive()
     }
 }

@@ -1,6 +1,8 @@
 //! Restores a starting node's newest snapshot, or saves the initial state of a cluster with a single member.
 
-use consensus_api::{Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError};
+use consensus_api::{
+    Engine, Failure, Index, Membership, NodeId, SnapshotMark, SnapshotStorage, StartError,
+};
 use replica::{AnyApplier, ApplyWork, Replica};
 use tokio::sync::watch;
 
@@ -32,12 +34,19 @@ pub(super) fn save_initial_state<E: Engine, P, R>(
     let saved = if applier.database().is_some() {
         fallback.within(|| write_snapshot(applier.snapshot_of(Checkpoint), snapshots, owned))
     } else {
-        applier.snapshot().and_then(|point| fallback.within(|| write_snapshot(point, snapshots, owned)))
+        applier
+            .snapshot()
+            .and_then(|point| fallback.within(|| write_snapshot(point, snapshots, owned)))
     };
     let saved = saved.and_then(|written| Ok(written?.0));
     replica.snapshot_taken(replica.now(), saved.map_err(|failure| failure.0));
     let node = replica.identity().node;
-    replica.stopped().map_or(Ok(()), |cause| Err(StartError::Log { node, problem: cause.to_owned() }))
+    replica.stopped().map_or(Ok(()), |cause| {
+        Err(StartError::Log {
+            node,
+            problem: cause.to_owned(),
+        })
+    })
 }
 
 /// Returns the applier of a starting node, and the mark and the size of the newest snapshot. The applier has restored that snapshot,
@@ -52,25 +61,37 @@ pub(super) fn recover_applier(
     let unusable = |Failure(problem)| StartError::Log { node, problem };
     let (machine, newest) = match fallback.wait(|| snapshots.latest()).map_err(unusable)?? {
         Some(newest) if deferred_replay::is_deferred(&*newest, fallback) => {
-            let mark = SnapshotMark { membership: members.clone(), ..newest.mark().clone() };
+            let mark = SnapshotMark {
+                membership: members.clone(),
+                ..newest.mark().clone()
+            };
             let (machine, saved) =
                 deferred_replay::complete(machine, newest, (snapshots, &mark), node, fallback)?;
             (machine, Some(saved))
         }
         newest => (machine, newest),
     };
-    let mut applier = machine.open(members.clone()).map_err(unusable)?.into_applier();
+    let mut applier = machine
+        .open(members.clone())
+        .map_err(unusable)?
+        .into_applier();
     let snapshot = newest.as_ref().map(|newest| newest.mark().clone());
     let bytes = match newest {
         Some(newest) if !is_database_outdated(&applier, &*newest, node, fallback)? => {
             let mark = newest.mark();
-            let problem =
-                |failure| format!("the snapshot of entry {} cannot be restored: {failure}", mark.index);
+            let problem = |failure| {
+                format!(
+                    "the snapshot of entry {} cannot be restored: {failure}",
+                    mark.index
+                )
+            };
             restore(&mut applier, snapshots, mark, fallback)
                 .map_err(|failure| refuse(node, problem(failure)))?
         }
         _ => 0,
     };
-    applier.check_database(snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index)).map_err(unusable)?;
+    applier
+        .check_database(snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index))
+        .map_err(unusable)?;
     Ok((applier, snapshot, bytes))
 }

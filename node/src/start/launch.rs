@@ -7,8 +7,8 @@ use std::any::Any;
 use std::sync::Arc;
 
 use consensus_api::{
-    Clock, ClusterName, Engine, Identity, Incarnation, LogStorage, LogSummary, Membership, NodeId, Recovered,
-    SnapshotStorage, StartError, StoreId, Transport,
+    Clock, ClusterName, Engine, Identity, Incarnation, LogStorage, LogSummary, Membership, NodeId,
+    Recovered, SnapshotStorage, StartError, StoreId, Transport,
 };
 use replica::internal::log_field;
 use replica::{NodeConfig, Replica, ReplicaSetup};
@@ -82,32 +82,81 @@ pub struct CompiledEngine {
 impl CompiledEngine {
     /// Returns the compiled node for the engine `E`.
     pub const fn of<E: Engine>() -> Self {
-        Self { _launch: launch::<E> }
+        Self {
+            _launch: launch::<E>,
+        }
     }
 }
 
 /// Recovers the log and the snapshot, and starts the node on the engine `E`.
 // In an optimised build, rustc shares a generic function between crates only with this attribute.
 #[inline(never)]
-pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Result<NodeShared, StartError> {
-    let Settings { cluster, node, members, clock, mut config, engine_options, .. } = settings;
-    let Settings { joins, verifies_snapshots, by_default, group_setup, .. } = settings;
-    let ErasedParts { machine, service, mut storage, mut transport } = parts;
+pub(super) fn launch<E: Engine>(
+    settings: Settings,
+    parts: ErasedParts,
+) -> Result<NodeShared, StartError> {
+    let Settings {
+        cluster,
+        node,
+        members,
+        clock,
+        mut config,
+        engine_options,
+        ..
+    } = settings;
+    let Settings {
+        joins,
+        verifies_snapshots,
+        by_default,
+        group_setup,
+        ..
+    } = settings;
+    let ErasedParts {
+        machine,
+        service,
+        mut storage,
+        mut transport,
+    } = parts;
     let engine = engine_options.and_then(|options| options.downcast::<E::Options>().ok());
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
     config.check_with_transport(transport.frame_bytes_max())?;
-    let initial_members = if joins { Membership::default() } else { check_members(node, &members)? };
+    let initial_members = if joins {
+        Membership::default()
+    } else {
+        check_members(node, &members)?
+    };
     let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
-    let (cluster, initial_members) =
-        group_setup.iter().fold((cluster, initial_members), |cluster, setup| setup.interned.cluster(cluster));
-    let simulated = group_setup.as_ref().and_then(|group_setup| group_setup.simulation_seed);
-    let (incarnation, seed) =
-        (Incarnation(simulated.map_or_else(random_u64, Ok)?), config.seed.map_or_else(random_u64, Ok)?);
+    let (cluster, initial_members) = group_setup
+        .iter()
+        .fold((cluster, initial_members), |cluster, setup| {
+            setup.interned.cluster(cluster)
+        });
+    let simulated = group_setup
+        .as_ref()
+        .and_then(|group_setup| group_setup.simulation_seed);
+    let (incarnation, seed) = (
+        Incarnation(simulated.map_or_else(random_u64, Ok)?),
+        config.seed.map_or_else(random_u64, Ok)?,
+    );
     let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
-    let mut identity = Identity { cluster, node, engine: E::NAME, store: StoreId::default(), incarnation };
-    let group = group_setup.as_ref().map(|group_setup| group_setup.registration.transport.group.0);
+    let mut identity = Identity {
+        cluster,
+        node,
+        engine: E::NAME,
+        store: StoreId::default(),
+        incarnation,
+    };
+    let group = group_setup
+        .as_ref()
+        .map(|group_setup| group_setup.registration.transport.group.0);
     let _guard = node_span(&identity, group).entered();
-    let recovered = attach_log(&mut storage, &identity, &initial_members, group_setup.as_ref(), by_default)?;
+    let recovered = attach_log(
+        &mut storage,
+        &identity,
+        &initial_members,
+        group_setup.as_ref(),
+        by_default,
+    )?;
     identity.store = recovered.store;
 
     let snapshots: Arc<dyn SnapshotStorage> = storage.snapshots().into();
@@ -115,7 +164,11 @@ pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Resul
         config.snapshot_every_bytes = 0;
     }
     let placement = Placement::of(&*machine, config.apply_on, config.heartbeat);
-    let first_members = recovered.outline.snapshot.as_ref().map_or(&initial_members, |mark| &mark.membership);
+    let first_members = recovered
+        .outline
+        .snapshot
+        .as_ref()
+        .map_or(&initial_members, |mark| &mark.membership);
     let fallback = FallbackRuntime::at_start(&runtime);
     let damaged = DamagedSnapshot::find(&storage, &*snapshots, &recovered, node, &fallback)?;
     let (mut applier, snapshot, snapshot_bytes) = match &damaged {
@@ -126,7 +179,8 @@ pub(super) fn launch<E: Engine>(settings: Settings, parts: ErasedParts) -> Resul
     if applier.persisted_index().is_some() {
         config.apply_ahead_bytes_max = 0;
     }
-    let reconciliation = Reconciliation::new(damaged, snapshot.as_ref(), &recovered, group_setup.as_ref());
+    let reconciliation =
+        Reconciliation::new(damaged, snapshot.as_ref(), &recovered, group_setup.as_ref());
     let start = ReplicaSetup {
         identity: identity.clone(),
         initial_members,

@@ -13,8 +13,8 @@
 //! The node also refuses to start if no peer can have the state.
 
 use consensus_api::{
-    Engine, Failure, Generation, Index, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX, Snapshot, SnapshotMark,
-    SnapshotReader, StartError,
+    Engine, Failure, Generation, Index, NodeId, Recovered, SNAPSHOT_CHUNK_BYTES_MAX, Snapshot,
+    SnapshotMark, SnapshotReader, StartError,
 };
 use replica::{AnyApplier, Replica, SnapshotHeader};
 
@@ -45,9 +45,15 @@ impl Reconciliation {
         group_setup: Option<&GroupSetup>,
     ) -> Self {
         let snapshot = snapshot.map_or(Index::ZERO, |mark| mark.index);
-        let is_substitute = recovered.is_substitute || group_setup.is_some_and(GroupSetup::is_substitute);
+        let is_substitute =
+            recovered.is_substitute || group_setup.is_some_and(GroupSetup::is_substitute);
         let is_simulated = group_setup.is_some_and(|setup| setup.simulation_seed.is_some());
-        Self { damaged, snapshot, is_substitute, is_simulated }
+        Self {
+            damaged,
+            snapshot,
+            is_substitute,
+            is_simulated,
+        }
     }
 
     /// Makes `replica` fetch the state, if the state of `applier` does not fit the log.
@@ -56,11 +62,16 @@ impl Reconciliation {
         replica: &mut Replica<E, P, R>,
         applier: &AnyApplier,
     ) -> Result<(), StartError> {
-        let (node, applied, last) = (replica.identity().node, applier.applied(), replica.standing().last);
+        let (node, applied, last) = (
+            replica.identity().node,
+            applier.applied(),
+            replica.standing().last,
+        );
         let members = replica.engine().membership();
         let has_peers = !members.members().eq([node]);
         // A node gets its vote back only after its state has caught up, so the log of a voter is never behind the database.
-        let has_vote = members.is_voter(node) && members.store(node) == Some(replica.identity().store);
+        let has_vote =
+            members.is_voter(node) && members.store(node) == Some(replica.identity().store);
         let is_rejoining = self.is_substitute && !has_vote;
         if applier.database().is_some() && applied > last && is_rejoining && has_peers {
             replica.fetch_state(applied);
@@ -70,10 +81,15 @@ impl Reconciliation {
         if let Some(damaged) = self.damaged {
             return damaged.replace(replica, applier, has_peers);
         }
-        let Some(database) = applier.database().filter(|_| applied < self.snapshot) else { return Ok(()) };
+        let Some(database) = applier.database().filter(|_| applied < self.snapshot) else {
+            return Ok(());
+        };
         // A cluster that is not bootstrapped would begin with an empty state in place of its initial state.
         if !has_peers || replica.is_bootstrapping() || self.is_simulated {
-            return Err(refuse(node, lacks_entries(database.directory(), self.snapshot)));
+            return Err(refuse(
+                node,
+                lacks_entries(database.directory(), self.snapshot),
+            ));
         }
         replica.note(format!(
             "the database in {} ends at entry {applied}, before its checkpoint of entry {}; it is replaced with a copy from another member",
@@ -91,7 +107,9 @@ pub(super) fn check_persisted_index(
     persisted: Option<Index>,
     last: Index,
 ) -> Result<(), StartError> {
-    let Some(persisted) = persisted.filter(|persisted| *persisted > last) else { return Ok(()) };
+    let Some(persisted) = persisted.filter(|persisted| *persisted > last) else {
+        return Ok(());
+    };
     let problem = format!(
         "the state machine says that it holds everything up to entry {persisted}, but the log ends at {last}: one of the two belongs to another node, or was lost; give both an empty directory, and add the node again. If the log was just restored from a backup, empty only the directory of the state"
     );
@@ -106,7 +124,10 @@ pub(super) fn is_database_outdated(
     fallback: &FallbackRuntime,
 ) -> Result<bool, StartError> {
     let mark = snapshot.mark();
-    let Some(database) = applier.database().filter(|_| applier.applied() < mark.index) else {
+    let Some(database) = applier
+        .database()
+        .filter(|_| applier.applied() < mark.index)
+    else {
         return Ok(false);
     };
     // The first checkpoint of a cluster may refer to the initial files, which the restore compares.
@@ -126,7 +147,9 @@ pub(super) fn is_checkpoint(
         Ok::<_, StartError>(read.map_err(|Failure(problem)| refuse(node, problem))??)
     };
     let mut checkpoint = Vec::new();
-    Checkpoint.write_to(&mut checkpoint).map_err(|error| refuse(node, error.to_string()))?;
+    Checkpoint
+        .write_to(&mut checkpoint)
+        .map_err(|error| refuse(node, error.to_string()))?;
     let data = SnapshotHeader::len_with_sessions(&read(0, SNAPSHOT_CHUNK_BYTES_MAX)?);
     match data.filter(|data| snapshot.len().checked_sub(*data) == Some(checkpoint.len() as u64)) {
         Some(data) => Ok(read(data, checkpoint.len())? == checkpoint),

@@ -27,8 +27,14 @@ impl<'a> Replay<'a> {
         origin: &SharedOrigin,
     ) -> Result<Self, StartError> {
         // The IDs of the sessions in the log depend on the origin.
-        applier.share_origin(origin).map_err(|failure| refuse(node, failure.0))?;
-        Ok(Self { applier, node, last })
+        applier
+            .share_origin(origin)
+            .map_err(|failure| refuse(node, failure.0))?;
+        Ok(Self {
+            applier,
+            node,
+            last,
+        })
     }
 
     /// Applies all remaining entries. `read` gets the next index, and returns entries from that index on.
@@ -46,7 +52,9 @@ impl<'a> Replay<'a> {
             if entries.is_empty() {
                 return Err(entry_gone(self.node, next));
             }
-            self.applier.apply_all(&entries, &|_| false).map_err(|failure| refuse(self.node, failure.0))?;
+            self.applier
+                .apply_all(&entries, &|_| false)
+                .map_err(|failure| refuse(self.node, failure.0))?;
         }
         Ok(())
     }
@@ -58,12 +66,17 @@ impl<'a> Replay<'a> {
         snapshots: &dyn SnapshotStorage,
         planned: &SnapshotMark,
     ) -> Result<SnapshotMark, StartError> {
-        let mark = SnapshotMark { index: self.applier.applied(), ..planned.clone() };
+        let mark = SnapshotMark {
+            index: self.applier.applied(),
+            ..planned.clone()
+        };
         let problem = |failure: Failure| refuse(self.node, failure.0);
         let point = self.applier.snapshot().map_err(problem)?;
         let (_owner, owned) = watch::channel(());
         let mut copy = WriteSnapshot::new(block_on(snapshots.begin(&mark))?, owned);
-        point.write_to(&mut copy).map_err(|error| refuse(self.node, format!("its snapshot: {error}")))?;
+        point
+            .write_to(&mut copy)
+            .map_err(|error| refuse(self.node, format!("its snapshot: {error}")))?;
         copy.finish()?;
         self.applier.leave_cluster().map_err(problem)?;
         Ok(mark)

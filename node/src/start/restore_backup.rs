@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
 use consensus_api::{
-    ClusterName, Engine, Failure, Generation, Index, LogStorage, Membership, NodeId, Payload, Reads,
-    SnapshotMark, SnapshotWriter, StateMachine,
+    ClusterName, Engine, Failure, Generation, Index, LogStorage, Membership, NodeId, Payload,
+    Reads, SnapshotMark, SnapshotWriter, StateMachine,
 };
 use replica::{Applier, ClusterVersion};
 use tokio::io::AsyncRead;
@@ -58,7 +58,9 @@ pub async fn restore_backup<E: Engine, S: StateMachine>(
     check_new_cluster(&cluster_name(cluster)?, new_cluster, node)?;
     let backup = OpenBackup::open(backup).await?;
     backup.check_cluster(cluster)?;
-    backup.restore(EngineKind::of::<E>(), new_cluster, (node, new), machine).await
+    backup
+        .restore(EngineKind::of::<E>(), new_cluster, (node, new), machine)
+        .await
 }
 
 /// A backup whose description has been read, and whose state has not. A program can select the engine from the description, even if the
@@ -70,7 +72,9 @@ impl OpenBackup {
     ///
     /// # Errors
     /// [`BackupError`] if the description is missing or damaged.
-    pub async fn open(backup: impl AsyncRead + Unpin + Send + 'static) -> Result<Self, BackupError> {
+    pub async fn open(
+        backup: impl AsyncRead + Unpin + Send + 'static,
+    ) -> Result<Self, BackupError> {
         Source::open(Box::new(backup)).await.map(Self)
     }
 
@@ -89,7 +93,12 @@ impl OpenBackup {
         }
         let (found, expected) = (self.info().cluster.to_string(), cluster.to_owned());
         let remedy = "use a backup of the expected cluster, or name the cluster of this backup";
-        Err(BackupError::Foreign { what: "cluster", found, expected, remedy })
+        Err(BackupError::Foreign {
+            what: "cluster",
+            found,
+            expected,
+            remedy,
+        })
     }
 
     /// Initializes the log of `node` like [`restore_backup`], for `engine`.
@@ -108,7 +117,8 @@ impl OpenBackup {
             let applier = applier.map_err(|failure| state_error::<S>(&backup.info, failure))?;
             check(backup, &applier).map(|()| applier)
         };
-        self.copy(engine, new_cluster, new, prepare, CopyingReader::restore).await
+        self.copy(engine, new_cluster, new, prepare, CopyingReader::restore)
+            .await
     }
 
     /// Initializes the log of `node` like [`restore`](Self::restore), but without the state machine. All checksums are verified. If the
@@ -123,7 +133,14 @@ impl OpenBackup {
         new_cluster: &NewCluster,
         new: (NodeId, impl LogStorage),
     ) -> Result<BackupInfo, BackupError> {
-        self.copy(engine, new_cluster, new, |_, _| Ok(()), |copying, (), _| copying.finish()).await
+        self.copy(
+            engine,
+            new_cluster,
+            new,
+            |_, _| Ok(()),
+            |copying, (), _| copying.finish(),
+        )
+        .await
     }
 
     /// Initializes the log on another thread. `prepare` runs before the log is attached, and `read` copies the state into the snapshot.
@@ -142,15 +159,27 @@ impl OpenBackup {
         let restore = move || {
             let prepared = prepare(&backup, &membership)?;
             // Generation zero is below every generation of the new cluster.
-            let mark = SnapshotMark { index: backup.info.index, generation: Generation::ZERO, membership };
+            let mark = SnapshotMark {
+                index: backup.info.index,
+                generation: Generation::ZERO,
+                membership,
+            };
             block_on(attach_empty(&name, node, engine.name, &mut new))?;
             let copy = block_on(new.snapshots().begin(&mark))?;
-            let copying = CopyingReader { backup, copy, owner, chunk: Bytes::new(), failed: None };
+            let copying = CopyingReader {
+                backup,
+                copy,
+                owner,
+                chunk: Bytes::new(),
+                failed: None,
+            };
             let result = read(copying, prepared, mark.clone())?;
             block_on(begin_after_snapshot(&mut new, mark))?;
             Ok(result)
         };
-        run_on_thread(restore).await.map_err(|failure| refuse(node, failure.0))?
+        run_on_thread(restore)
+            .await
+            .map_err(|failure| refuse(node, failure.0))?
     }
 }
 
@@ -168,7 +197,10 @@ fn check_new_cluster(
     new_cluster: &NewCluster,
     node: NodeId,
 ) -> Result<(ClusterName, Membership), BackupError> {
-    let (members, name) = (check_members(node, &new_cluster.members)?, cluster_name(&new_cluster.name)?);
+    let (members, name) = (
+        check_members(node, &new_cluster.members)?,
+        cluster_name(&new_cluster.name)?,
+    );
     if name == *old {
         let problem = "the new cluster needs another name than the old one: its members use the name to reject the old members";
         return Err(refuse(node, problem.to_owned()).into());
@@ -181,20 +213,37 @@ fn check<S: StateMachine>(backup: &Source, applier: &Applier<S>) -> Result<(), B
     let info = &backup.info;
     if S::Command::form().reads(&backup.commands) == Reads::Nothing {
         let (found, expected) = (info.service.clone(), type_name::<S>().to_owned());
-        let remedy = "its commands have another schema, so restore it with the program that wrote it";
-        return Err(BackupError::Foreign { what: "service", found, expected, remedy });
+        let remedy =
+            "its commands have another schema, so restore it with the program that wrote it";
+        return Err(BackupError::Foreign {
+            what: "service",
+            found,
+            expected,
+            remedy,
+        });
     }
-    if let Some(persisted) = applier.erased().persisted_index().filter(|persisted| *persisted > Index::ZERO) {
-        let cause =
-            format!("it has a state of its own already, up to entry {persisted}; let it begin with none");
+    if let Some(persisted) = applier
+        .erased()
+        .persisted_index()
+        .filter(|persisted| *persisted > Index::ZERO)
+    {
+        let cause = format!(
+            "it has a state of its own already, up to entry {persisted}; let it begin with none"
+        );
         return Err(state_error::<S>(info, Failure(cause)));
     }
     let supported = ClusterVersion::with_machine(applier.machine().machine_version());
-    supported.check(info.version, "the backup").map_err(|failure| state_error::<S>(info, failure))
+    supported
+        .check(info.version, "the backup")
+        .map_err(|failure| state_error::<S>(info, failure))
 }
 
 fn state_error<S>(info: &BackupInfo, Failure(cause): Failure) -> BackupError {
-    BackupError::State { found: info.service.clone(), expected: type_name::<S>().to_owned(), cause }
+    BackupError::State {
+        found: info.service.clone(),
+        expected: type_name::<S>().to_owned(),
+        cause,
+    }
 }
 
 /// A reader of a backup's state that also writes the state to a snapshot.
@@ -232,7 +281,9 @@ impl CopyingReader {
 
     /// Reads and copies the next chunk. Returns `false` at the end of the backup.
     fn advance(&mut self) -> Result<bool, BackupError> {
-        let Some(chunk) = unless_abandoned(&mut self.owner, self.backup.chunk())? else { return Ok(false) };
+        let Some(chunk) = unless_abandoned(&mut self.owner, self.backup.chunk())? else {
+            return Ok(false);
+        };
         block_on(self.copy.append(chunk.clone()))?;
         self.chunk = chunk;
         Ok(true)
@@ -259,6 +310,9 @@ fn unless_abandoned<T>(
     owner: &mut Owner,
     read: impl Future<Output = Result<T, BackupError>>,
 ) -> Result<T, BackupError> {
-    let interrupted = || BackupError::Io { bytes: 0, source: Arc::new(io::ErrorKind::Interrupted.into()) };
+    let interrupted = || BackupError::Io {
+        bytes: 0,
+        source: Arc::new(io::ErrorKind::Interrupted.into()),
+    };
     block_on_owned(owner, read).ok_or_else(interrupted)?
 }

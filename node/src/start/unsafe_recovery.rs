@@ -14,8 +14,8 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use consensus_api::{
-    ClusterName, Engine, Entry, Generation, Index, LogReader, LogStorage, LogSummary, Membership, NodeId,
-    SnapshotMark, SnapshotReader, SnapshotStorage, StartError, StateMachine, StoreId,
+    ClusterName, Engine, Entry, Generation, Index, LogReader, LogStorage, LogSummary, Membership,
+    NodeId, SnapshotMark, SnapshotReader, SnapshotStorage, StartError, StateMachine, StoreId,
 };
 use replica::{Applier, SharedOrigin, StoredOrigin, without_stores};
 use tokio::sync::watch;
@@ -91,7 +91,12 @@ impl<L: LogStorage> UnsafeRecovery<EngineKind, L> {
 }
 
 impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
-    async fn open_for(kind: EngineKind, cluster: &str, node: NodeId, log: L) -> Result<Self, StartError> {
+    async fn open_for(
+        kind: EngineKind,
+        cluster: &str,
+        node: NodeId,
+        log: L,
+    ) -> Result<Self, StartError> {
         let name = cluster_name(cluster)?;
         run_on_thread(move || Self::read(kind, name, node, log))
             .await
@@ -99,16 +104,26 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     }
 
     /// Attaches the log, and determines its last index, its commit index and its membership. Blocks.
-    fn read(kind: EngineKind, name: ClusterName, node: NodeId, mut log: L) -> Result<Self, StartError> {
+    fn read(
+        kind: EngineKind,
+        name: ClusterName,
+        node: NodeId,
+        mut log: L,
+    ) -> Result<Self, StartError> {
         let mut recovered = log.attach(&identity(&name, node, kind.name))?;
         let hard_state = recovered.outline.hard_state.clone().unwrap_or_default();
         let origin = StoredOrigin::recover(&mut recovered.outline, node)?.shared;
         let newest = block_on(log.snapshots().latest())?;
-        let needs_database = newest.as_deref().map_or(Ok(false), |newest| check_snapshot(node, newest))?;
+        let needs_database = newest
+            .as_deref()
+            .map_or(Ok(false), |newest| check_snapshot(node, newest))?;
         let snapshot = newest.map(|newest| newest.mark().clone());
         let summary = &recovered.outline;
         let covered = snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
-        let marked = summary.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
+        let marked = summary
+            .snapshot
+            .as_ref()
+            .map_or(Index::ZERO, |mark| mark.index);
         if covered < marked.max(summary.compacted) {
             let continues = marked.max(summary.compacted);
             let problem = format!(
@@ -118,11 +133,18 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             return Err(refuse(node, problem));
         }
         let (last, generation) = last_contiguous(kind, summary, snapshot.as_ref());
-        let in_log = summary.memberships().iter().rev().find(|entry| entry.index <= last);
-        let in_log =
-            in_log.filter(|entry| entry.index > covered).map(|entry| Membership::decode(&entry.body));
+        let in_log = summary
+            .memberships()
+            .iter()
+            .rev()
+            .find(|entry| entry.index <= last);
+        let in_log = in_log
+            .filter(|entry| entry.index > covered)
+            .map(|entry| Membership::decode(&entry.body));
         let first_mark = snapshot.as_ref().or(summary.snapshot.as_ref());
-        let first_membership = first_mark.map(|mark| mark.membership.clone()).unwrap_or_default();
+        let first_membership = first_mark
+            .map(|mark| mark.membership.clone())
+            .unwrap_or_default();
         let membership = match in_log {
             Some(membership) => membership.map_err(|error| refuse(node, error.to_string()))?,
             None => first_membership.clone(),
@@ -179,7 +201,14 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     /// (Ongaro and Ousterhout 2014, section 5.4.1). If each slot is decided independently, the longer log wins.
     pub fn compare(&self, other: &Self) -> Ordering {
         let rank = |survivor: &Self| {
-            (if self.kind.capabilities.holes { Generation::ZERO } else { survivor.generation }, survivor.last)
+            (
+                if self.kind.capabilities.holes {
+                    Generation::ZERO
+                } else {
+                    survivor.generation
+                },
+                survivor.last,
+            )
         };
         rank(self).cmp(&rank(other))
     }
@@ -210,7 +239,9 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             block_on(begin_after_snapshot(&mut new, mark))?;
             Ok(machine)
         };
-        run_on_thread(bootstrap).await.map_err(|failure| refuse(node, failure.0))?
+        run_on_thread(bootstrap)
+            .await
+            .map_err(|failure| refuse(node, failure.0))?
     }
 
     /// Initializes the log of `node` like [`unsafe_bootstrap`](Self::unsafe_bootstrap), but without the state machine. The new log holds
@@ -239,7 +270,9 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             block_on(begin_after_snapshot(&mut new, mark))?;
             Ok(copy.finish()?)
         };
-        run_on_thread(bootstrap).await.map_err(|failure| refuse(node, failure.0))?
+        run_on_thread(bootstrap)
+            .await
+            .map_err(|failure| refuse(node, failure.0))?
     }
 
     /// Checks the arguments of a bootstrap. Returns the new cluster's name, and the mark of its first snapshot.
@@ -250,9 +283,14 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         loss_accepted_of: StoreId,
     ) -> Result<(ClusterName, SnapshotMark), StartError> {
         self.check(new_cluster, loss_accepted_of)?;
-        let membership = check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
+        let membership =
+            check_members(node, &new_cluster.members)?.with_member_info_of(&self.addresses());
         // Generation zero is below every generation of the new cluster.
-        let mark = SnapshotMark { index: self.last, generation: Generation::ZERO, membership };
+        let mark = SnapshotMark {
+            index: self.last,
+            generation: Generation::ZERO,
+            membership,
+        };
         Ok((cluster_name(&new_cluster.name)?, mark))
     }
 
@@ -273,7 +311,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
     fn check(&self, new_cluster: &NewCluster, loss_accepted_of: StoreId) -> Result<(), StartError> {
         if loss_accepted_of != self.store {
             let store = self.store;
-            let problem = format!("what may be lost was not accepted for its disk, which is store {store}");
+            let problem =
+                format!("what may be lost was not accepted for its disk, which is store {store}");
             return Err(refuse(self.node, problem));
         }
         if new_cluster.name == self.cluster.as_str() {
@@ -281,7 +320,10 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             return Err(refuse(self.node, problem.to_owned()));
         }
         if self.last == Index::ZERO {
-            return Err(refuse(self.node, "it holds no entry; bootstrap a cluster without it".to_owned()));
+            return Err(refuse(
+                self.node,
+                "it holds no entry; bootstrap a cluster without it".to_owned(),
+            ));
         }
         Ok(())
     }
@@ -317,8 +359,13 @@ impl<R: LogReader> SurvivorLog<R> {
         let mut applier = applier.map_err(|failure| refuse(self.node, failure.0))?;
         let mut replay = Replay::new(applier.erased_mut(), self.node, self.last, &self.origin)?;
         if let Some(mark) = &self.snapshot {
-            restore(replay.applier, &*self.snapshots, mark, &FallbackRuntime::not_needed())
-                .map_err(|failure| refuse(self.node, failure.0))?;
+            restore(
+                replay.applier,
+                &*self.snapshots,
+                mark,
+                &FallbackRuntime::not_needed(),
+            )
+            .map_err(|failure| refuse(self.node, failure.0))?;
         }
         replay.apply(|next| self.entries_from(next))?;
         let saved = replay.save(to, first)?;
@@ -327,38 +374,48 @@ impl<R: LogReader> SurvivorLog<R> {
 
     /// Writes the snapshot and the entries as a deferred replay. Blocks.
     fn copy_to(&self, out: &mut WriteSnapshot) -> Result<(), StartError> {
-        let not_copied = |error: io::Error| refuse(self.node, format!("it cannot be copied: {error}"));
+        let not_copied =
+            |error: io::Error| refuse(self.node, format!("it cannot be copied: {error}"));
         let snapshot = block_on(self.snapshots.latest())?;
         let header = Header {
             hard_state: self.hard_state.clone(),
             membership: self.first_membership.clone(),
-            snapshot: snapshot.as_ref().map(|snapshot| (snapshot.mark().clone(), snapshot.len())),
+            snapshot: snapshot
+                .as_ref()
+                .map(|snapshot| (snapshot.mark().clone(), snapshot.len())),
         };
         header.write_to(out).map_err(not_copied)?;
         let mut copied = Index::ZERO;
         if let Some(snapshot) = snapshot {
-            io::copy(&mut ReadSnapshot::new(&*snapshot, &FallbackRuntime::not_needed()), out)
-                .map_err(not_copied)?;
+            io::copy(
+                &mut ReadSnapshot::new(&*snapshot, &FallbackRuntime::not_needed()),
+                out,
+            )
+            .map_err(not_copied)?;
             copied = snapshot.mark().index;
         }
         while copied < self.last {
             let entries = self.entries_from(copied.next())?;
-            copied = entries.last().ok_or_else(|| entry_gone(self.node, copied.next()))?.index;
+            copied = entries
+                .last()
+                .ok_or_else(|| entry_gone(self.node, copied.next()))?
+                .index;
             deferred_replay::write_entries(&entries, out).map_err(not_copied)?;
         }
         Ok(())
     }
 
     fn entries_from(&self, first: Index) -> Result<Vec<Entry>, StartError> {
-        Ok(block_on(self.reader.read(first..self.last.next(), READ_BYTES))?)
+        Ok(block_on(
+            self.reader.read(first..self.last.next(), READ_BYTES),
+        )?)
     }
 }
 
 /// Checks that a cluster can begin with a survivor's snapshot. Returns whether the snapshot only refers to a database. Blocks.
 fn check_snapshot(node: NodeId, snapshot: &dyn SnapshotReader) -> Result<bool, StartError> {
     if deferred_replay::is_deferred(snapshot, &FallbackRuntime::not_needed()) {
-        let problem =
-            "it was recovered, and has not run since; start it, or recover from the same survivor again";
+        let problem = "it was recovered, and has not run since; start it, or recover from the same survivor again";
         return Err(refuse(node, problem.to_owned()));
     }
     is_checkpoint(snapshot, node, &FallbackRuntime::not_needed())
@@ -375,39 +432,78 @@ fn last_contiguous(
     let continues = engine.capabilities.holes
         || mark.index == Index::ZERO
         || summary.generation_at(mark.index) == Some(mark.generation);
-    let last = if continues { summary.first_hole(mark.index.next()).prev() } else { mark.index };
+    let last = if continues {
+        summary.first_hole(mark.index.next()).prev()
+    } else {
+        mark.index
+    };
     (last, summary.generation_at(last).unwrap_or(mark.generation))
 }
 
 pub(crate) fn cluster_name(cluster: &str) -> Result<ClusterName, StartError> {
-    ClusterName::new(cluster).ok_or_else(|| StartError::ClusterName { name: cluster.to_owned() })
+    ClusterName::new(cluster).ok_or_else(|| StartError::ClusterName {
+        name: cluster.to_owned(),
+    })
 }
 
 impl<E, L> fmt::Display for UnsafeRecovery<E, L> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, node, store, committed, last, generation, .. } = self;
-        let voters = self.membership.voters().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
-        writeln!(f, "node {node} of cluster {cluster} (engine {}, store {store})", self.kind.name)?;
-        writeln!(f, "holds every entry up to {last}, the last of generation {generation}")?;
-        writeln!(f, "knows to be committed: every entry up to {committed}; voters: {voters}")?;
+        let Self {
+            cluster,
+            node,
+            store,
+            committed,
+            last,
+            generation,
+            ..
+        } = self;
+        let voters = self
+            .membership
+            .voters()
+            .iter()
+            .map(NodeId::to_string)
+            .collect::<Vec<_>>()
+            .join(", ");
+        writeln!(
+            f,
+            "node {node} of cluster {cluster} (engine {}, store {store})",
+            self.kind.name
+        )?;
+        writeln!(
+            f,
+            "holds every entry up to {last}, the last of generation {generation}"
+        )?;
+        writeln!(
+            f,
+            "knows to be committed: every entry up to {committed}; voters: {voters}"
+        )?;
         writeln!(f, "If a cluster is bootstrapped from it alone:")?;
         writeln!(
             f,
             "* every write that was answered and is not among these entries is lost, and it is unknown"
         )?;
-        writeln!(f, "  how many there are; a client that repeats one in its session has it applied again;")?;
+        writeln!(
+            f,
+            "  how many there are; a client that repeats one in its session has it applied again;"
+        )?;
         if committed < last {
             writeln!(
                 f,
                 "* entries {} to {last} take effect, though some may never have been",
                 committed.next()
             )?;
-            writeln!(f, "  answered, or were replaced by others on the disks that are lost;")?;
+            writeln!(
+                f,
+                "  answered, or were replaced by others on the disks that are lost;"
+            )?;
         }
         writeln!(
             f,
             "* the other members of {cluster} must never run again: the new cluster refuses them, but"
         )?;
-        write!(f, "  a majority of them would continue to serve clients, beside the new cluster.")
+        write!(
+            f,
+            "  a majority of them would continue to serve clients, beside the new cluster."
+        )
     }
 }

@@ -43,21 +43,31 @@ pub fn write_backup<S: StateMachine>(
         state_bytes: counter.0,
         checksum: 0,
     };
-    let mut writer = complete_now(BackupWriter::begin(Blocking(out), &info, &S::Command::form()))?;
+    let mut writer = complete_now(BackupWriter::begin(
+        Blocking(out),
+        &info,
+        &S::Command::form(),
+    ))?;
     write_state(&mut writer)?;
     complete_now(writer.finish()).map(drop)
 }
 
 /// Completes a write to [`Blocking`], which is never pending.
 fn complete_now<T>(writing: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    writing.now_or_never().unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))
+    writing
+        .now_or_never()
+        .unwrap_or_else(|| Err(io::ErrorKind::WouldBlock.into()))
 }
 
 /// Adapts a blocking writer to [`AsyncWrite`].
 struct Blocking<'a>(&'a mut dyn Write);
 
 impl AsyncWrite for Blocking<'_> {
-    fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         Poll::Ready(self.0.write_all(bytes).map(|()| bytes.len()))
     }
 
@@ -127,7 +137,11 @@ mod tests {
     #[test]
     fn write_backup_unreadable_state_writes_nothing() {
         let mut backup = Vec::new();
-        let refused = write_backup(ClusterName::new("a").unwrap(), &Unreadable, &mut backup).unwrap_err();
-        assert!(refused.to_string().contains("a field is missing") && backup.is_empty(), "{refused}");
+        let refused =
+            write_backup(ClusterName::new("a").unwrap(), &Unreadable, &mut backup).unwrap_err();
+        assert!(
+            refused.to_string().contains("a field is missing") && backup.is_empty(),
+            "{refused}"
+        );
     }
 }

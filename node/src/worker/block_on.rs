@@ -9,7 +9,9 @@ use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
-use consensus_api::{Failure, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError};
+use consensus_api::{
+    Failure, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotWriter, StorageError,
+};
 use futures::future::{Either, select};
 use replica::caught;
 use tokio::runtime::Handle;
@@ -40,7 +42,10 @@ pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
 
 /// Blocks the thread like [`block_on`], but returns `None` after `timeout`.
 pub(crate) fn block_on_timeout<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
-    let (began, waker) = (Instant::now(), Waker::from(Arc::new(Unpark(thread::current()))));
+    let (began, waker) = (
+        Instant::now(),
+        Waker::from(Arc::new(Unpark(thread::current()))),
+    );
     let mut future = pin!(future);
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -64,7 +69,9 @@ pub(crate) async fn run_on_thread<T: Send + 'static>(
         // The caller may have stopped waiting.
         let _ = sender.send(caught(work));
     };
-    let started = thread::Builder::new().name("quorate-blocking".to_owned()).spawn(work);
+    let started = thread::Builder::new()
+        .name("quorate-blocking".to_owned())
+        .spawn(work);
     started.map_err(|error| Failure(format!("no thread can be spawned: {error}")))?;
     let done = done.await.unwrap_or_else(|_| Err("no message".to_owned()));
     done.map_err(|message| Failure(format!("it panicked: {message}")))
@@ -80,7 +87,12 @@ pub(crate) struct ReadSnapshot<'a> {
 
 impl<'a> ReadSnapshot<'a> {
     pub(crate) fn new(snapshot: &'a dyn SnapshotReader, fallback: &'a FallbackRuntime) -> Self {
-        Self { snapshot, fallback, offset: 0, chunk: Bytes::new() }
+        Self {
+            snapshot,
+            fallback,
+            offset: 0,
+            chunk: Bytes::new(),
+        }
     }
 }
 
@@ -88,7 +100,10 @@ impl Read for ReadSnapshot<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.chunk.is_empty() && self.offset < self.snapshot.len() {
             let read = || self.snapshot.read_at(self.offset, SNAPSHOT_CHUNK_BYTES_MAX);
-            let chunk = self.fallback.wait(read).map_err(|failure| io::Error::other(failure.0))?;
+            let chunk = self
+                .fallback
+                .wait(read)
+                .map_err(|failure| io::Error::other(failure.0))?;
             self.chunk = chunk.map_err(io::Error::other)?;
             self.offset += self.chunk.len() as u64;
         }
@@ -113,7 +128,12 @@ pub(crate) struct WriteSnapshot {
 impl WriteSnapshot {
     pub(crate) fn new(snapshot: Box<dyn SnapshotWriter>, owner: Owner) -> Self {
         let chunk = BytesMut::with_capacity(SNAPSHOT_CHUNK_BYTES_MAX);
-        Self { snapshot, chunk, owner, panicked: None }
+        Self {
+            snapshot,
+            chunk,
+            owner,
+            panicked: None,
+        }
     }
 
     /// Returns the number of bytes written.
@@ -136,7 +156,12 @@ impl WriteSnapshot {
         if self.chunk.is_empty() {
             return Ok(());
         }
-        let Self { snapshot, chunk, owner, panicked } = self;
+        let Self {
+            snapshot,
+            chunk,
+            owner,
+            panicked,
+        } = self;
         let chunk = chunk.split().freeze();
         // Record the panic here. The state machine's serializer may catch it, or would be blamed for it.
         caught(|| wait_for(owner, snapshot.append(chunk))).unwrap_or_else(|message| {
@@ -151,7 +176,9 @@ pub(crate) fn wait_for<T>(
     owner: &mut Owner,
     future: impl Future<Output = Result<T, StorageError>>,
 ) -> Result<T, StorageError> {
-    block_on_owned(owner, future).unwrap_or(Err(StorageError::Unsupported { what: "its node is gone" }))
+    block_on_owned(owner, future).unwrap_or(Err(StorageError::Unsupported {
+        what: "its node is gone",
+    }))
 }
 
 /// Blocks the thread like [`block_on`], but returns `None` if the owner is dropped first.

@@ -33,12 +33,18 @@ struct Started {
 impl FallbackRuntime {
     /// Returns a fallback for a node that starts on `runtime`. It is used only if `runtime` has a single worker thread.
     pub(crate) fn at_start(runtime: &Handle) -> Self {
-        Self { is_needed: runtime.metrics().num_workers() < 2, started: OnceCell::new() }
+        Self {
+            is_needed: runtime.metrics().num_workers() < 2,
+            started: OnceCell::new(),
+        }
     }
 
     /// Returns a fallback that never starts a runtime, for threads outside a runtime.
     pub(crate) const fn not_needed() -> Self {
-        Self { is_needed: false, started: OnceCell::new() }
+        Self {
+            is_needed: false,
+            started: OnceCell::new(),
+        }
     }
 
     /// Blocks on the future that `operation` returns. `operation` may be called twice.
@@ -70,8 +76,8 @@ impl FallbackRuntime {
             tracing::debug!(
                 "the snapshot storage runs on a fallback runtime, because the node's runtime has no other thread"
             );
-            let started =
-                Started::new().map_err(|error| Failure(format!("there is no runtime for it: {error}")));
+            let started = Started::new()
+                .map_err(|error| Failure(format!("there is no runtime for it: {error}")));
             let _ = self.started.set(started?);
         }
         let _guard = self.started.get().map(|started| started.runtime.enter());
@@ -91,7 +97,12 @@ impl Started {
             let _ = runtime.block_on(ended);
             runtime.shutdown_background();
         };
-        thread::Builder::new().name("quorate-start".to_owned()).spawn(run)?;
-        Ok(Self { runtime: handle, _needed: needed })
+        thread::Builder::new()
+            .name("quorate-start".to_owned())
+            .spawn(run)?;
+        Ok(Self {
+            runtime: handle,
+            _needed: needed,
+        })
     }
 }

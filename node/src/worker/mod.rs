@@ -15,8 +15,8 @@ use consensus_api::{
 };
 use futures::channel::mpsc::UnboundedSender;
 use replica::{
-    Announcement, AnyApplier, ApplyWork, ClusterVersion, PendingTimer, PointInTime, ReplySink, Tickets,
-    catch_panic, caught,
+    Announcement, AnyApplier, ApplyWork, ClusterVersion, PendingTimer, PointInTime, ReplySink,
+    Tickets, catch_panic, caught,
 };
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
@@ -104,7 +104,15 @@ impl Worker {
         feedback: UnboundedSender<Feedback>,
         writers: Option<Arc<Pool>>,
     ) -> (Self, watch::Sender<()>) {
-        let WorkerSetup { applier, snapshots, runtime, placement, verifies_snapshots, node, labels } = setup;
+        let WorkerSetup {
+            applier,
+            snapshots,
+            runtime,
+            placement,
+            verifies_snapshots,
+            node,
+            labels,
+        } = setup;
         let (owner_sender, owner) = watch::channel(());
         let (version, writing, failed) = (applier.cluster_version(), None, false);
         let mut worker = Self {
@@ -125,8 +133,14 @@ impl Worker {
             failed,
         };
         let mut reports = Vec::new();
-        let failed = worker.report_schedule(&mut reports).err().map(Feedback::Failed);
-        reports.into_iter().chain(failed).for_each(|report| worker.report(report));
+        let failed = worker
+            .report_schedule(&mut reports)
+            .err()
+            .map(Feedback::Failed);
+        reports
+            .into_iter()
+            .chain(failed)
+            .for_each(|report| worker.report(report));
         (worker, owner_sender)
     }
 
@@ -147,11 +161,16 @@ impl Worker {
 
     /// Executes `works`, and appends the reports to `feedback`. Consecutive batches of entries are applied together, so that a state on disk
     /// commits its whole backlog at once.
-    pub(crate) fn execute_all(&mut self, works: impl Iterator<Item = Work>, feedback: &mut Vec<Feedback>) {
+    pub(crate) fn execute_all(
+        &mut self,
+        works: impl Iterator<Item = Work>,
+        feedback: &mut Vec<Feedback>,
+    ) {
         let mut works = works.peekable();
         while let Some(mut work) = works.next() {
             while let Work::Apply(batch) = &mut work
-                && let Some(Work::Apply(next)) = works.next_if(|next| matches!(next, Work::Apply(_)))
+                && let Some(Work::Apply(next)) =
+                    works.next_if(|next| matches!(next, Work::Apply(_)))
             {
                 batch.extend(next);
             }
@@ -239,7 +258,9 @@ impl Worker {
 
     /// Applies `entries` to a state on disk. The clients get their responses after the commit, so that their next reads see their writes.
     fn commit(&mut self, entries: &[Entry], responders: Vec<Responder>) -> Result<(), Failure> {
-        let replies = self.applier.apply_all(entries, &|position| responders[position].has_tickets())?;
+        let replies = self
+            .applier
+            .apply_all(entries, &|position| responders[position].has_tickets())?;
         for (replies, mut responder) in replies.into_iter().zip(responders) {
             for reply in replies {
                 reply.lend(|reply| responder.respond(reply));
@@ -278,15 +299,22 @@ impl Worker {
                     return self.applier.apply(&entry, &mut ReplySink::default());
                 }
                 let mut responder = Responder::new(entry.index, tickets);
-                self.applier.apply(&entry, &mut ReplySink::new(&mut |reply| responder.respond(reply)))
+                self.applier.apply(
+                    &entry,
+                    &mut ReplySink::new(&mut |reply| responder.respond(reply)),
+                )
             }
             ApplyWork::Bootstrapped(members) => {
                 self.applier.bootstrapped(members);
                 Ok(())
             }
             ApplyWork::Restore(mark) => {
-                let bytes =
-                    restore(&mut self.applier, &*self.snapshots, &mark, &FallbackRuntime::not_needed())?;
+                let bytes = restore(
+                    &mut self.applier,
+                    &*self.snapshots,
+                    &mark,
+                    &FallbackRuntime::not_needed(),
+                )?;
                 self.report(Feedback::SnapshotBytes(bytes));
                 self.report(Feedback::LogTime(self.applier.log_time()));
                 Ok(())
@@ -298,7 +326,9 @@ impl Worker {
             }
             ApplyWork::Snapshot => {
                 match self.applier.snapshot() {
-                    Ok(point) if self.verifies_snapshots => self.write_in_background(point.verify_any_size()),
+                    Ok(point) if self.verifies_snapshots => {
+                        self.write_in_background(point.verify_any_size())
+                    }
                     Ok(point) => self.write_in_background(point),
                     Err(failure) => self.report(Feedback::SnapshotTaken(Err(failure.0))),
                 }
@@ -334,7 +364,10 @@ impl Worker {
             self.writing = Some(writing);
             return writers.run(write);
         }
-        match thread::Builder::new().name("quorate-snapshot".to_owned()).spawn(write) {
+        match thread::Builder::new()
+            .name("quorate-snapshot".to_owned())
+            .spawn(write)
+        {
             Ok(_) => self.writing = Some(writing),
             Err(error) => self.report(Feedback::SnapshotTaken(Err(error.to_string()))),
         }
@@ -355,7 +388,12 @@ impl Worker {
 
 /// Releases the budget of an entry's requests. Call it before responding, because a client may send its next request at once.
 fn release_budget(tickets: &mut Tickets<ProposalTicket>) {
-    drop(Permit::merged(tickets.as_mut_slice().iter_mut().map(|ticket| &mut ticket.permit)));
+    drop(Permit::merged(
+        tickets
+            .as_mut_slice()
+            .iter_mut()
+            .map(|ticket| &mut ticket.permit),
+    ));
 }
 
 /// Restores the newest snapshot, which must not be older than `mark`. Blocks. Returns the size in bytes that the next snapshot is expected
@@ -366,11 +404,21 @@ pub(crate) fn restore(
     mark: &SnapshotMark,
     fallback: &FallbackRuntime,
 ) -> Result<u64, Failure> {
-    let newest = fallback.wait(|| snapshots.latest())?.map_err(|error| Failure(error.to_string()))?;
+    let newest = fallback
+        .wait(|| snapshots.latest())?
+        .map_err(|error| Failure(error.to_string()))?;
     let newest = newest.filter(|newest| newest.mark().index >= mark.index);
-    let newest = newest.ok_or_else(|| Failure(format!("the snapshot of entry {} is gone", mark.index)))?;
-    applier.restore(newest.mark().clone(), &mut ReadSnapshot::new(&*newest, fallback))?;
-    Ok(if applier.database().is_some() { 0 } else { newest.len() })
+    let newest =
+        newest.ok_or_else(|| Failure(format!("the snapshot of entry {} is gone", mark.index)))?;
+    applier.restore(
+        newest.mark().clone(),
+        &mut ReadSnapshot::new(&*newest, fallback),
+    )?;
+    Ok(if applier.database().is_some() {
+        0
+    } else {
+        newest.len()
+    })
 }
 
 /// The reason why a snapshot was not written.
@@ -397,18 +445,25 @@ pub(crate) fn write_snapshot<T: Snapshot>(
     mut owner: Owner,
 ) -> Result<(SnapshotMark, u64), SnapshotError> {
     let mark = point.mark.clone();
-    let panicked =
-        |message: &str| SnapshotError::Panicked(Failure(format!("its snapshot storage panicked: {message}")));
+    let panicked = |message: &str| {
+        SnapshotError::Panicked(Failure(format!("its snapshot storage panicked: {message}")))
+    };
     let refused = |error: StorageError| SnapshotError::Refused(error.to_string());
     let begun = caught(|| wait_for(&mut owner, snapshots.begin(&mark)));
-    let mut writer =
-        WriteSnapshot::new(begun.map_err(|message| panicked(&message))?.map_err(refused)?, owner);
+    let mut writer = WriteSnapshot::new(
+        begun
+            .map_err(|message| panicked(&message))?
+            .map_err(refused)?,
+        owner,
+    );
     let written = catch_panic(|| Ok(point.write_to(&mut writer).and_then(|()| writer.flush())?));
     if let Some(message) = writer.panicked() {
         return Err(panicked(message));
     }
     written.map_err(|failure| SnapshotError::Refused(failure.0))?;
     let bytes = writer.len();
-    caught(|| writer.finish()).map_err(|message| panicked(&message))?.map_err(refused)?;
+    caught(|| writer.finish())
+        .map_err(|message| panicked(&message))?
+        .map_err(refused)?;
     Ok((mark, bytes))
 }

@@ -18,16 +18,28 @@ pub(crate) struct Placement {
 
 impl Placement {
     /// Returns the initial placement of `machine`. `configured` is [`NodeConfig::apply_on`](crate::NodeConfig::apply_on).
-    pub(crate) fn of(machine: &dyn AnyMachine, configured: Option<ApplyOn>, heartbeat: Duration) -> Self {
+    pub(crate) fn of(
+        machine: &dyn AnyMachine,
+        configured: Option<ApplyOn>,
+        heartbeat: Duration,
+    ) -> Self {
         match configured {
             Some(on) => Self::fixed(on),
-            None if machine.applied().is_some() || machine.may_block() => Self::fixed(ApplyOn::Thread),
-            None => Self { on: ApplyOn::Inline, batch_time_max: Some(heartbeat / 2) },
+            None if machine.applied().is_some() || machine.may_block() => {
+                Self::fixed(ApplyOn::Thread)
+            }
+            None => Self {
+                on: ApplyOn::Inline,
+                batch_time_max: Some(heartbeat / 2),
+            },
         }
     }
 
     const fn fixed(on: ApplyOn) -> Self {
-        Self { on, batch_time_max: None }
+        Self {
+            on,
+            batch_time_max: None,
+        }
     }
 
     /// Returns where the next batch runs.
@@ -42,7 +54,10 @@ impl Placement {
 
     /// Moves the state machine to a thread if the batch that began at `started` took too long.
     pub(crate) fn end_batch(&mut self, started: Option<Instant>) {
-        let Some((time, time_max)) = started.map(|started| started.elapsed()).zip(self.batch_time_max) else {
+        let Some((time, time_max)) = started
+            .map(|started| started.elapsed())
+            .zip(self.batch_time_max)
+        else {
             return;
         };
         if time > time_max {
@@ -56,7 +71,9 @@ impl Placement {
     /// Moves the state machine to a thread if it reports that it may block.
     pub(crate) fn check_may_block(&mut self, machine: &dyn AnyMachine) {
         if self.batch_time_max.is_some() && machine.may_block() {
-            tracing::info!("the state machine reports that it may block; it runs on a thread from now on");
+            tracing::info!(
+                "the state machine reports that it may block; it runs on a thread from now on"
+            );
             *self = Self::fixed(ApplyOn::Thread);
         }
     }

@@ -40,9 +40,15 @@ enum Executor {
     /// The worker is on the node's task.
     Inline(Box<Worker>),
     /// The worker is on a dedicated thread, which returns it once its placement is inline.
-    Thread { work: mpsc::Sender<Work>, returned: oneshot::Receiver<Returned> },
+    Thread {
+        work: mpsc::Sender<Work>,
+        returned: oneshot::Receiver<Returned>,
+    },
     /// The worker is on the host's pool, which returns it after each job. So a busy state machine does not monopolize a thread.
-    Pool { returned: oneshot::Receiver<Box<Worker>>, waiting: Vec<Work> },
+    Pool {
+        returned: oneshot::Receiver<Box<Worker>>,
+        waiting: Vec<Work>,
+    },
     /// The worker is lost: no thread could be spawned, and it must not run on the node's task.
     Gone,
 }
@@ -58,10 +64,20 @@ impl WorkerPort {
     /// Returns a port whose worker is on the node's task, and the receiver of the reports that the worker sends from other threads.
     pub(crate) fn new(setup: WorkerSetup, threads: Threads) -> (Self, UnboundedReceiver<Feedback>) {
         let (feedback, reports) = unbounded();
-        let writers =
-            if let Threads::Shared(pools) = &threads { Some(pools.snapshots.clone()) } else { None };
+        let writers = if let Threads::Shared(pools) = &threads {
+            Some(pools.snapshots.clone())
+        } else {
+            None
+        };
         let (worker, owner) = Worker::new(setup, feedback, writers);
-        (Self { executor: Executor::Inline(Box::new(worker)), threads, owner }, reports)
+        (
+            Self {
+                executor: Executor::Inline(Box::new(worker)),
+                threads,
+                owner,
+            },
+            reports,
+        )
     }
 
     /// Starts the dedicated thread, if the worker's placement requires it.
@@ -69,8 +85,13 @@ impl WorkerPort {
     /// # Errors
     /// The operating system's error if the thread cannot be spawned.
     pub(crate) fn place(&mut self) -> io::Result<()> {
-        match (mem::replace(&mut self.executor, Executor::Gone), &self.threads) {
-            (Executor::Inline(worker), Threads::Own(_)) if worker.placement.on() == ApplyOn::Thread => {
+        match (
+            mem::replace(&mut self.executor, Executor::Gone),
+            &self.threads,
+        ) {
+            (Executor::Inline(worker), Threads::Own(_))
+                if worker.placement.on() == ApplyOn::Thread =>
+            {
                 return self.move_to_thread(worker).map_err(|(error, _)| error);
             }
             (executor, _) => self.executor = executor,
@@ -95,7 +116,9 @@ impl WorkerPort {
         feedback: &mut Vec<Feedback>,
     ) -> bool {
         match &mut self.executor {
-            Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline && !takes_long(works) => {
+            Executor::Inline(worker)
+                if worker.placement.on() == ApplyOn::Inline && !takes_long(works) =>
+            {
                 worker.run_timed(|worker| worker.apply_all(works.drain(..), feedback));
                 true
             }
@@ -109,7 +132,11 @@ impl WorkerPort {
     }
 
     /// Drains `reads` into the worker, like [`apply`](Self::apply). Returns `false` if the worker is lost.
-    pub(crate) fn read(&mut self, reads: &mut Vec<ReadTicket>, feedback: &mut Vec<Feedback>) -> bool {
+    pub(crate) fn read(
+        &mut self,
+        reads: &mut Vec<ReadTicket>,
+        feedback: &mut Vec<Feedback>,
+    ) -> bool {
         match &mut self.executor {
             Executor::Inline(worker) if worker.placement.on() == ApplyOn::Inline => {
                 worker.run_timed(|worker| worker.read_all(reads.drain(..)));
@@ -123,12 +150,12 @@ impl WorkerPort {
     /// lost.
     pub(crate) fn resume(&mut self, feedback: &mut Vec<Feedback>) -> bool {
         let returned = match &mut self.executor {
-            Executor::Thread { returned, .. } => {
-                returned.try_recv().map(|Returned { worker, works }| (worker, works.try_iter().collect()))
-            }
-            Executor::Pool { returned, waiting } => {
-                returned.try_recv().map(|worker| (worker, mem::take(waiting)))
-            }
+            Executor::Thread { returned, .. } => returned
+                .try_recv()
+                .map(|Returned { worker, works }| (worker, works.try_iter().collect())),
+            Executor::Pool { returned, waiting } => returned
+                .try_recv()
+                .map(|worker| (worker, mem::take(waiting))),
             Executor::Inline(_) | Executor::Gone => return true,
         };
         match (returned, &self.threads) {
@@ -192,8 +219,11 @@ impl WorkerPort {
                 run(worker, works, return_to);
             }
         };
-        let name =
-            if let Threads::Own(node) = self.threads { format!("apply-{}", node.0) } else { String::new() };
+        let name = if let Threads::Own(node) = self.threads {
+            format!("apply-{}", node.0)
+        } else {
+            String::new()
+        };
         if let Err(error) = thread::Builder::new().name(name).spawn(run) {
             return Err((error, worker));
         }
@@ -213,7 +243,9 @@ impl WorkerPort {
                 _ => Executor::Inline(worker),
             };
         }
-        let Self { executor, owner, .. } = self;
+        let Self {
+            executor, owner, ..
+        } = self;
         let mut worker = match executor {
             Executor::Inline(worker) => worker,
             Executor::Thread { work, returned } => {
@@ -221,7 +253,9 @@ impl WorkerPort {
                 let Returned { mut worker, works } = returned.await.ok()?;
                 // The work that arrived too late for the thread must run too, and may be slow.
                 let finish = move || {
-                    works.iter().for_each(|work| worker.execute(work, &mut Vec::new()));
+                    works
+                        .iter()
+                        .for_each(|work| worker.execute(work, &mut Vec::new()));
                     worker
                 };
                 run_on_thread(finish).await.ok()?
@@ -243,17 +277,27 @@ fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Exec
         // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
         feedback.push(result.map_or_else(panicked, |()| worker.progress()));
         drop(return_to.send(worker));
-        feedback.into_iter().for_each(|it| drop(reports.unbounded_send(it)));
+        feedback
+            .into_iter()
+            .for_each(|it| drop(reports.unbounded_send(it)));
     });
-    Executor::Pool { returned, waiting: Vec::new() }
+    Executor::Pool {
+        returned,
+        waiting: Vec::new(),
+    }
 }
 
 /// The main loop of a dedicated thread. Runs work until the worker's placement is inline, or the node has ended.
 fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot::Sender<Returned>) {
-    let (reports, runtime, mut feedback) = (worker.feedback.clone(), worker.runtime.clone(), Vec::new());
+    let (reports, runtime, mut feedback) =
+        (worker.feedback.clone(), worker.runtime.clone(), Vec::new());
     let _guard = runtime.enter();
     // The node may have stopped meanwhile.
-    let report = |feedback: &mut Vec<_>| feedback.drain(..).for_each(|it| drop(reports.unbounded_send(it)));
+    let report = |feedback: &mut Vec<_>| {
+        feedback
+            .drain(..)
+            .for_each(|it| drop(reports.unbounded_send(it)))
+    };
     let result = caught(|| {
         for work in &works {
             if worker.is_on_disk() {
@@ -296,9 +340,13 @@ fn takes_long<P>(works: &[ApplyWork<P>]) -> bool {
 
 /// Returns whether `works` restore a snapshot. A restore blocks on the snapshot storage, which may need the blocked runtime.
 fn restores<P>(works: &[ApplyWork<P>]) -> bool {
-    works.iter().any(|work| matches!(work, ApplyWork::Restore(_)))
+    works
+        .iter()
+        .any(|work| matches!(work, ApplyWork::Restore(_)))
 }
 
 fn panicked(message: String) -> Feedback {
-    Feedback::Failed(Failure(format!("the thread of its state machine panicked: {message}")))
+    Feedback::Failed(Failure(format!(
+        "the thread of its state machine panicked: {message}"
+    )))
 }

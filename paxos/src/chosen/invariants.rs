@@ -25,13 +25,25 @@ impl ChosenState<'_> {
             log.compacted() <= log.snapshot_index(),
             "only entries that a snapshot covers are compacted",
         );
-        invariants.hold(log.snapshot_index() <= commit, "a snapshot covers only chosen slots");
+        invariants.hold(
+            log.snapshot_index() <= commit,
+            "a snapshot covers only chosen slots",
+        );
         invariants.hold(self.applied <= commit, "only chosen slots are applied");
-        invariants.hold(self.watermark <= commit, "the watermark covers chosen slots only");
-        invariants.hold(log.holds(Index::ZERO, commit, Generation::ZERO), "no committed slot is a hole");
+        invariants.hold(
+            self.watermark <= commit,
+            "the watermark covers chosen slots only",
+        );
+        invariants.hold(
+            log.holds(Index::ZERO, commit, Generation::ZERO),
+            "no committed slot is a hole",
+        );
         log.check(invariants);
         for run in log.runs() {
-            invariants.hold(run.generation <= self.acceptor.promised(), "an accepted ballot was promised");
+            invariants.hold(
+                run.generation <= self.acceptor.promised(),
+                "an accepted ballot was promised",
+            );
             invariants.hold(run.first <= run.last, "runs are not empty");
         }
     }
@@ -41,12 +53,29 @@ impl ChosenState<'_> {
         let promised = self.acceptor.promised();
         invariants.hold(self.node == after.node, "a member keeps its id");
         invariants.hold(promised <= after.acceptor.promised(), "promises only grow");
-        invariants.hold(self.commit <= after.commit, "the commit index never decreases");
-        invariants.hold(self.applied <= after.applied, "the applied index never decreases");
-        invariants.hold(self.log.compacted() <= after.log.compacted(), "compacted entries stay compacted");
+        invariants.hold(
+            self.commit <= after.commit,
+            "the commit index never decreases",
+        );
+        invariants.hold(
+            self.applied <= after.applied,
+            "the applied index never decreases",
+        );
+        invariants.hold(
+            self.log.compacted() <= after.log.compacted(),
+            "compacted entries stay compacted",
+        );
         let (seen, seen_after) = (self.acceptor.round_seen(), after.acceptor.round_seen());
-        invariants.hold(seen <= seen_after, "rounds that were seen are not forgotten");
-        for run in self.log.runs().iter().filter(|run| run.last > after.log.compacted()) {
+        invariants.hold(
+            seen <= seen_after,
+            "rounds that were seen are not forgotten",
+        );
+        for run in self
+            .log
+            .runs()
+            .iter()
+            .filter(|run| run.last > after.log.compacted())
+        {
             for slot in [run.first.max(after.log.compacted().next()), run.last] {
                 let ballot = after.log.ballot_at(slot);
                 invariants.hold(
@@ -54,7 +83,10 @@ impl ChosenState<'_> {
                     "the ballot of a slot only grows, and no slot is emptied",
                 );
                 let is_unchanged = slot > self.commit || ballot == Some(run.generation);
-                invariants.hold(is_unchanged, "a slot that is known to be chosen is not written again");
+                invariants.hold(
+                    is_unchanged,
+                    "a slot that is known to be chosen is not written again",
+                );
             }
         }
         for run in after.log.runs() {
@@ -69,7 +101,11 @@ impl ChosenState<'_> {
 }
 
 /// Panics unless every phase 1 quorum of these voters intersects every phase 2 quorum.
-pub(crate) fn check_quorums(quorums: Quorums, membership: &Membership, invariants: &mut Invariants) {
+pub(crate) fn check_quorums(
+    quorums: Quorums,
+    membership: &Membership,
+    invariants: &mut Invariants,
+) {
     let voters = membership.voters().len();
     let size = |phase| quorums.size(phase, voters);
     invariants.hold(

@@ -46,7 +46,11 @@ impl Learner {
         if !self.knows_of(reported) {
             self.observe_commit(from, reported);
         }
-        if commit > before { self.ask(commit) } else { None }
+        if commit > before {
+            self.ask(commit)
+        } else {
+            None
+        }
     }
 
     /// Returns true if this member's commit index has advanced since the last [`catch_up`](Self::catch_up).

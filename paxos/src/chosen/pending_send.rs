@@ -40,7 +40,11 @@ impl<A> Default for PendingSends<A> {
 impl<A> PendingSends<A> {
     /// Returns the pending send for member `to`, creating it if necessary.
     pub(crate) fn get_or_insert(&mut self, to: NodeId) -> &mut PendingSend<A> {
-        let at = self.0.iter().position(|pending| pending.to == to).unwrap_or_else(|| self.add(to));
+        let at = self
+            .0
+            .iter()
+            .position(|pending| pending.to == to)
+            .unwrap_or_else(|| self.add(to));
         &mut self.0[at]
     }
 
@@ -48,20 +52,31 @@ impl<A> PendingSends<A> {
     #[cold]
     fn add(&mut self, to: NodeId) -> usize {
         let at = self.0.partition_point(|pending| pending.to < to);
-        self.0.insert(at, PendingSend { to, proposed: false, accepted: None, chosen: None, loading: None });
+        self.0.insert(
+            at,
+            PendingSend {
+                to,
+                proposed: false,
+                accepted: None,
+                chosen: None,
+                loading: None,
+            },
+        );
         at
     }
 
     /// Returns true if any member waits for entries.
     pub(crate) fn has_requests(&self) -> bool {
-        self.0
-            .iter()
-            .any(|pending| pending.proposed || pending.accepted.is_some() || pending.chosen.is_some())
+        self.0.iter().any(|pending| {
+            pending.proposed || pending.accepted.is_some() || pending.chosen.is_some()
+        })
     }
 
     /// Returns the pending sends for which no range is being loaded.
     pub(crate) fn idle(&mut self) -> impl Iterator<Item = &mut PendingSend<A>> {
-        self.0.iter_mut().filter(|pending| pending.loading.is_none())
+        self.0
+            .iter_mut()
+            .filter(|pending| pending.loading.is_none())
     }
 
     /// Records that the requested range was sent to member `to`, and returns the kind of that range.
@@ -108,9 +123,15 @@ impl<A> PendingSend<A> {
         effects: &mut Effects<M>,
     ) -> Option<Purpose> {
         let first = self.chosen.take()?;
-        let run = log.run_from(first).filter(|run| run.first <= first && first <= commit)?;
+        let run = log
+            .run_from(first)
+            .filter(|run| run.first <= first && first <= commit)?;
         self.chosen = Some(first); // cleared once the node reports the range as sent
-        let range = EntryRange { first, last: run.last.min(commit), bytes_max };
+        let range = EntryRange {
+            first,
+            last: run.last.min(commit),
+            bytes_max,
+        };
         effects.send_entries(self.to, message(run.generation), range);
         Some(Purpose::Chosen)
     }

@@ -32,23 +32,47 @@ impl MultiPaxos {
     /// Sends the leader's proposals as far as flow control and the slot window allow.
     #[inline]
     fn send_accepts(&mut self, effects: &mut Effects<Message>) {
-        let State::Proposing(leading) = &self.state else { return };
-        if leading.peers.iter().any(|peer| peer.lacks_proposals(self.log.last())) {
+        let State::Proposing(leading) = &self.state else {
+            return;
+        };
+        if leading
+            .peers
+            .iter()
+            .any(|peer| peer.lacks_proposals(self.log.last()))
+        {
             self.send_unsent(effects);
         }
     }
 
     #[inline(never)] // most steps have nothing to send
     fn send_unsent(&mut self, effects: &mut Effects<Message>) {
-        let Self { state: State::Proposing(leading), log, limits, .. } = self else { return };
+        let Self {
+            state: State::Proposing(leading),
+            log,
+            limits,
+            ..
+        } = self
+        else {
+            return;
+        };
         let info = leading.info(self.commit, self.acceptor.quorum_config());
         let end = self.commit.plus(self.window);
-        let Leadership { ballot, peers, noops, .. } = &mut **leading;
-        for peer in peers.iter_mut().filter(|peer| peer.lacks_proposals(log.last())) {
+        let Leadership {
+            ballot,
+            peers,
+            noops,
+            ..
+        } = &mut **leading;
+        for peer in peers
+            .iter_mut()
+            .filter(|peer| peer.lacks_proposals(log.last()))
+        {
             let pending = self.pending_sends.get_or_insert(peer.id);
             while pending.loading.is_none()
                 && peer.may_send(limits)
-                && let Some((first, last)) = peer.next_range(log, *ballot).filter(|(first, _)| *first <= end)
+                && let Some((first, last)) = peer
+                    .next_range(log, *ballot)
+                    .filter(|(first, _)| *first <= end)
             {
                 let last = last.min(end);
                 let (cut, are_noops) = noops.cut(first, last, NOOPS_MIN);
@@ -58,14 +82,36 @@ impl MultiPaxos {
                         last_noop = last;
                     }
                     let last = last_noop.min(first.plus(slots_max(limits) - 1));
-                    let body = Body::AcceptNoops { tidings: info, first, last };
-                    effects.send(peer.id, After::Now, Message { ballot: *ballot, body });
+                    let body = Body::AcceptNoops {
+                        tidings: info,
+                        first,
+                        last,
+                    };
+                    effects.send(
+                        peer.id,
+                        After::Now,
+                        Message {
+                            ballot: *ballot,
+                            body,
+                        },
+                    );
                     // The receiver expands the range into entries, so flow control counts the size of those entries.
-                    peer.record_sent(first, last, last.next().since(first) as usize * HEADER_BYTES);
+                    peer.record_sent(
+                        first,
+                        last,
+                        last.next().since(first) as usize * HEADER_BYTES,
+                    );
                 } else {
                     (pending.loading, peer.loading) = (Some(Purpose::Proposed), true);
-                    let message = Message { ballot: *ballot, body: Body::Accept(info) };
-                    let range = EntryRange { first, last: cut, bytes_max: limits.frame_bytes_max };
+                    let message = Message {
+                        ballot: *ballot,
+                        body: Body::Accept(info),
+                    };
+                    let range = EntryRange {
+                        first,
+                        last: cut,
+                        bytes_max: limits.frame_bytes_max,
+                    };
                     effects.send_entries(peer.id, message, range);
                 }
                 peer.commit_sent = info.commit;
@@ -78,11 +124,20 @@ impl MultiPaxos {
         if !self.has_promises() {
             return;
         }
-        let State::Proposing(leading) = &mut self.state else { return };
+        let State::Proposing(leading) = &mut self.state else {
+            return;
+        };
         let info = leading.info(self.commit, self.acceptor.quorum_config());
-        for peer in leading.peers.iter_mut().filter(|peer| peer.lacks_commit(info.commit)) {
+        for peer in leading
+            .peers
+            .iter_mut()
+            .filter(|peer| peer.lacks_commit(info.commit))
+        {
             peer.commit_sent = info.commit;
-            let message = Message { ballot: leading.ballot, body: Body::Commit(info) };
+            let message = Message {
+                ballot: leading.ballot,
+                body: Body::Commit(info),
+            };
             effects.send(peer.id, After::Now, message);
         }
     }

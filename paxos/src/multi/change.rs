@@ -20,15 +20,16 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Effects, Entry, EntryKind, Index, LogTime, Membership, MembershipChange, NodeId, ProposalId, Refusal,
-    StoreId, UnhashedTime,
+    Effects, Entry, EntryKind, Index, LogTime, Membership, MembershipChange, NodeId, ProposalId,
+    Refusal, StoreId, UnhashedTime,
 };
 
 use super::peer::Peer;
 use super::{Message, MultiPaxos, State};
 use crate::quorum::Phase;
 
-const QUORUMS_DISJOINT: &str = "quorums of the configured sizes would not intersect among so many voters";
+const QUORUMS_DISJOINT: &str =
+    "quorums of the configured sizes would not intersect among so many voters";
 const LEADER_NOT_READY: &str =
     "the leader is still recovering or is transferring leadership; retry the request";
 
@@ -40,7 +41,9 @@ impl MultiPaxos {
         target: Membership,
         effects: &mut Effects<Message>,
     ) {
-        let leader = self.admit_change(&target).map(|()| self.acceptor.promised());
+        let leader = self
+            .admit_change(&target)
+            .map(|()| self.acceptor.promised());
         let (request, at) = ((proposal, target), (self.timers.now, self.commit));
         let newest = self.configurations.newest();
         if let Some(with_learners) = self.change.on_request(request, leader, newest, at, effects) {
@@ -49,7 +52,9 @@ impl MultiPaxos {
     }
 
     fn admit_change(&self, target: &Membership) -> Result<(), Refusal> {
-        let State::Proposing(leading) = &self.state else { return Err(Refusal::NotLeader) };
+        let State::Proposing(leading) = &self.state else {
+            return Err(Refusal::NotLeader);
+        };
         MembershipChange::check_target(target)?;
         if target.effective_from().is_some() {
             return Err(MembershipChange::OUTGOING);
@@ -72,7 +77,9 @@ impl MultiPaxos {
     /// Records in the log the store id of a member that has none yet. The entry is never proposed between two steps of a membership change,
     /// but may precede the step that promotes a member to voter.
     pub(super) fn record_store(&mut self, member: NodeId, store: StoreId) {
-        let State::Proposing(leading) = &self.state else { return };
+        let State::Proposing(leading) = &self.state else {
+            return;
+        };
         let may_propose = leading.barrier().is_some() && !self.transfer.is_in_progress();
         let newest = self.configurations.newest();
         if !may_propose
@@ -90,10 +97,15 @@ impl MultiPaxos {
 
     /// Returns true if a membership is waiting to be proposed, is not known to be chosen, or does not yet govern all open slots.
     pub(super) fn is_change_open(&self) -> bool {
-        let is_queued = matches!(&self.state, State::Proposing(leading) if leading.membership.is_some());
+        let is_queued =
+            matches!(&self.state, State::Proposing(leading) if leading.membership.is_some());
         is_queued
             || self.configurations.takes_effect_at().is_some()
-            || self.log.memberships().last().is_some_and(|entry| entry.index > self.commit)
+            || self
+                .log
+                .memberships()
+                .last()
+                .is_some_and(|entry| entry.index > self.commit)
     }
 
     /// Queues a membership, to be proposed as soon as all lower slots are chosen.
@@ -107,24 +119,32 @@ impl MultiPaxos {
     /// proposer that does not know this membership cannot propose that far.
     fn place_membership(&mut self, effects: &mut Effects<Message>) {
         let (commit, window) = (self.commit, self.window);
-        let State::Proposing(leading) = &mut self.state else { return };
+        let State::Proposing(leading) = &mut self.state else {
+            return;
+        };
         let mut is_all_chosen = leading.next == commit.next();
         is_all_chosen |= mutated("paxos/membership-above-open-slots");
         if !is_all_chosen || leading.next > leading.free_upto {
             return;
         }
-        let Some(waiting) = leading.membership.take() else { return };
+        let Some(waiting) = leading.membership.take() else {
+            return;
+        };
         let ((proposal, membership), newest) = (*waiting, self.configurations.newest());
         let body = if membership.voters() == newest.voters() {
             membership.encode()
         } else {
             let outgoing = newest.voters().iter().copied();
-            let Ok(scheduled) = membership.with_effect_from(outgoing, leading.next.plus(window)) else {
+            let Ok(scheduled) = membership.with_effect_from(outgoing, leading.next.plus(window))
+            else {
                 return;
             };
             scheduled.with_member_info_of(newest).encode()
         };
-        self.propose(Entry::new(EntryKind::Membership, 0, proposal, LogTime::ZERO, body), effects);
+        self.propose(
+            Entry::new(EntryKind::Membership, 0, proposal, LogTime::ZERO, body),
+            effects,
+        );
         self.propose_queued(effects);
     }
 
@@ -132,7 +152,9 @@ impl MultiPaxos {
     pub(super) fn refresh_peers(&mut self) {
         let (members, voters) = (self.configurations.members(), self.configurations.voters());
         let (node, commit, now) = (self.node, self.commit, self.timers.now);
-        let State::Proposing(leading) = &mut self.state else { return };
+        let State::Proposing(leading) = &mut self.state else {
+            return;
+        };
         for id in members.iter().copied().filter(|member| *member != node) {
             let store = self.configurations.in_force().store(id);
             let fresh = Peer::new(id, store, commit.next(), now);
@@ -151,7 +173,11 @@ impl MultiPaxos {
                 Err(at) => peers.insert(at, fresh),
             }
         }
-        for peer in leading.peers.iter_mut().filter(|peer| !members.contains(&peer.id)) {
+        for peer in leading
+            .peers
+            .iter_mut()
+            .filter(|peer| !members.contains(&peer.id))
+        {
             peer.leaving = Some((UnhashedTime(now), commit));
         }
         leading.phase_one.set_voters(&voters);
@@ -170,7 +196,9 @@ impl MultiPaxos {
     /// Applies a pending change of voters after the commit index has advanced from `before`: restarts read confirmation when the new voters
     /// take over, and drops the old voters once they govern no open slot.
     pub(super) fn follow_configurations(&mut self, before: Index) {
-        let Some(first) = self.configurations.takes_effect_at() else { return };
+        let Some(first) = self.configurations.takes_effect_at() else {
+            return;
+        };
         let commit = self.commit;
         let mut others_decide = before.next() < first && commit.next() >= first;
         others_decide &= !mutated("paxos/reads-outlive-their-quorum");
@@ -184,7 +212,9 @@ impl MultiPaxos {
 
     /// Advances the membership change if its previous step is complete. Called at the end of a proposer's step.
     pub(super) fn drive_change(&mut self, effects: &mut Effects<Message>) {
-        let State::Proposing(leading) = &self.state else { return };
+        let State::Proposing(leading) = &self.state else {
+            return;
+        };
         if leading.membership.is_some() {
             self.place_membership(effects);
         }
@@ -195,14 +225,18 @@ impl MultiPaxos {
         let late = self.find_late();
         let (is_settled, current) = (self.is_settled(), (self.node, self.configurations.newest()));
         if !self.is_change_open()
-            && let Some((proposal, next)) = self.change.next_step(late, is_settled, current, effects)
+            && let Some((proposal, next)) =
+                self.change.next_step(late, is_settled, current, effects)
         {
             self.propose_membership(proposal, next);
             self.place_membership(effects);
         }
         if !self.change.is_in_progress() && !is_voter && !self.is_change_open() {
             let target = self.transfer_target();
-            if self.transfer.retire(target, self.timers.now, &self.timers.timing) {
+            if self
+                .transfer
+                .retire(target, self.timers.now, &self.timers.timing)
+            {
                 self.step_down(effects);
             }
         }
@@ -210,23 +244,50 @@ impl MultiPaxos {
 
     /// Checks the catch-up progress of new voters, and returns a voter that has timed out, if any.
     fn find_late(&mut self) -> Option<NodeId> {
-        let Self { node, commit, catch_up_timeout, configurations, timers, change, state, .. } = self;
-        let State::Proposing(leading) = state else { return None };
+        let Self {
+            node,
+            commit,
+            catch_up_timeout,
+            configurations,
+            timers,
+            change,
+            state,
+            ..
+        } = self;
+        let State::Proposing(leading) = state else {
+            return None;
+        };
         let progress = |id| leading.peer(id).map(|peer| (peer.commit, peer.contact.0));
         let current = (*node, configurations.newest());
-        change.find_late((timers.now, *commit), (&timers.timing, *catch_up_timeout), current, progress)
+        change.find_late(
+            (timers.now, *commit),
+            (&timers.timing, *catch_up_timeout),
+            current,
+            progress,
+        )
     }
 
     /// Returns true if quorums of both phases among the newest voters have persisted a commit index that covers the old voters' slots.
     fn is_settled(&self) -> bool {
-        let State::Proposing(leading) = &self.state else { return false };
+        let State::Proposing(leading) = &self.state else {
+            return false;
+        };
         if mutated("paxos/change-done-too-early") {
             return true;
         }
-        let (newest, effective_from) = (self.configurations.newest(), self.configurations.effective_from());
+        let (newest, effective_from) = (
+            self.configurations.newest(),
+            self.configurations.effective_from(),
+        );
         let has_persisted = |voter| {
-            let reported = leading.peer(voter).map_or(Index::ZERO, |peer| peer.durable_commit);
-            (if voter == self.node { self.watermark.durable() } else { reported }) >= effective_from
+            let reported = leading
+                .peer(voter)
+                .map_or(Index::ZERO, |peer| peer.durable_commit);
+            (if voter == self.node {
+                self.watermark.durable()
+            } else {
+                reported
+            }) >= effective_from
         };
         effective_from == Index::ZERO
             || self.quorums.holds(Phase::One, newest, has_persisted)

@@ -27,7 +27,11 @@ pub(super) struct Configurations {
 
 impl Configurations {
     /// Derives the configurations of `node` from `chosen`, the newest chosen membership as stored in the log.
-    pub(super) fn new(node: NodeId, chosen: Membership, commit: Index) -> Result<Self, MembershipError> {
+    pub(super) fn new(
+        node: NodeId,
+        chosen: Membership,
+        commit: Index,
+    ) -> Result<Self, MembershipError> {
         let effective_from = chosen.effective_from().unwrap_or_default();
         let newest = match chosen.effective_from() {
             Some(_) => chosen.clone().without_outgoing(),
@@ -35,9 +39,20 @@ impl Configurations {
         };
         let membership = Membership::of_voters(chosen.outgoing().iter().copied())?;
         let previous = (effective_from > commit).then(|| Box::new(membership));
-        let in_force = if previous.is_some() { chosen } else { newest.clone() };
+        let in_force = if previous.is_some() {
+            chosen
+        } else {
+            newest.clone()
+        };
         let (has_vote, keeps_vote) = (in_force.is_voter(node), newest.is_voter(node));
-        Ok(Self { newest, effective_from, previous, in_force, has_vote, keeps_vote })
+        Ok(Self {
+            newest,
+            effective_from,
+            previous,
+            in_force,
+            has_vote,
+            keeps_vote,
+        })
     }
 
     /// Returns the newest membership, without the outgoing voters.
@@ -54,12 +69,19 @@ impl Configurations {
     pub(super) fn at(&self, slot: Index) -> &Membership {
         let mut decide = slot < self.effective_from;
         decide &= !mutated("paxos/change-in-force-at-once");
-        self.previous.as_deref().filter(|_| decide).unwrap_or(&self.newest)
+        self.previous
+            .as_deref()
+            .filter(|_| decide)
+            .unwrap_or(&self.newest)
     }
 
     /// Returns the last slot that is known to be governed by the same membership as `slot`.
     pub(super) fn last_with_same_voters(&self, slot: Index) -> Index {
-        if slot < self.effective_from { self.effective_from.prev() } else { Index(u64::MAX) }
+        if slot < self.effective_from {
+            self.effective_from.prev()
+        } else {
+            Index(u64::MAX)
+        }
     }
 
     /// Returns the first slot that the newest membership governs, or zero if the voters did not change.
@@ -109,7 +131,11 @@ impl Configurations {
 
     /// Returns the voters of all open slots, in ascending order.
     pub(super) fn voters(&self) -> Vec<NodeId> {
-        sorted(self.members().into_iter().filter(|member| self.is_voter(*member)))
+        sorted(
+            self.members()
+                .into_iter()
+                .filter(|member| self.is_voter(*member)),
+        )
     }
 }
 

@@ -28,17 +28,36 @@ impl MultiPaxos {
                     self.on_pre_vote(from, ballot, commit, effects);
                 }
             }
-            Body::PreElectAck { agreed, commit, promised } => {
+            Body::PreElectAck {
+                agreed,
+                commit,
+                promised,
+            } => {
                 self.on_pre_vote_response(from, ballot, agreed, promised, effects);
                 self.on_peer_commit(from, commit, effects);
             }
-            Body::Prepare { from: slot, after, sizes } => {
+            Body::Prepare {
+                from: slot,
+                after,
+                sizes,
+            } => {
                 if self.has_same_config(from, sizes, effects) {
                     self.on_prepare(from, ballot, slot, after, effects);
                 }
             }
-            Body::Promise { from: slot, upto, accepted, commit, last } => {
-                let part = Part { from: slot, upto, accepted, last };
+            Body::Promise {
+                from: slot,
+                upto,
+                accepted,
+                commit,
+                last,
+            } => {
+                let part = Part {
+                    from: slot,
+                    upto,
+                    accepted,
+                    last,
+                };
                 self.on_promise(from, ballot, part, commit, entries);
                 self.on_peer_commit(from, commit, effects);
             }
@@ -49,7 +68,11 @@ impl MultiPaxos {
                     self.follow_commit(effects);
                 }
             }
-            Body::AcceptNoops { tidings: info, first, last } => {
+            Body::AcceptNoops {
+                tidings: info,
+                first,
+                last,
+            } => {
                 if self.on_leader_message(from, ballot, info, effects) {
                     self.on_accept_noops(from, ballot, info.round, first, last, effects);
                     self.follow_commit(effects);
@@ -68,19 +91,29 @@ impl MultiPaxos {
                     self.follow_commit(effects);
                 }
             }
-            Body::Accepted { first, last, commit, round } => {
+            Body::Accepted {
+                first,
+                last,
+                commit,
+                round,
+            } => {
                 self.on_peer_response(from, ballot, round, commit);
                 self.on_accepted(from, ballot, first, last);
                 self.on_peer_commit(from, commit, effects);
             }
-            Body::Heard { commit, round, remembered } => {
+            Body::Heard {
+                commit,
+                round,
+                remembered,
+            } => {
                 self.on_peer_response(from, ballot, round, commit);
                 self.on_heartbeat_response(from, ballot, remembered);
                 self.on_peer_commit(from, commit, effects);
             }
             Body::TakeOver => self.on_take_over(from, ballot, effects),
             Body::Ask { from: slot } => {
-                self.pending_sends.on_ask(from, slot, &self.log, self.commit, effects);
+                self.pending_sends
+                    .on_ask(from, slot, &self.log, self.commit, effects);
             }
             Body::Learn { commit } => self.on_learn(from, ballot, commit, entries, effects),
         }

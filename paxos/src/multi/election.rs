@@ -37,11 +37,19 @@ impl MultiPaxos {
             return;
         }
         let Some(ballot) = self.acceptor.next_ballot(self.node) else {
-            effects.fatal = Some("ballots are exhausted; the promise on disk is damaged".to_owned());
+            effects.fatal =
+                Some("ballots are exhausted; the promise on disk is damaged".to_owned());
             return;
         };
-        self.state = State::PreVote(PreVote { ballot, agreed: vec![self.node], needs_all });
-        let body = Body::PreElect { commit: self.commit, sizes: self.acceptor.quorum_config() };
+        self.state = State::PreVote(PreVote {
+            ballot,
+            agreed: vec![self.node],
+            needs_all,
+        });
+        let body = Body::PreElect {
+            commit: self.commit,
+            sizes: self.acceptor.quorum_config(),
+        };
         for voter in self.other_voters() {
             effects.send(voter, After::Now, Message { ballot, body });
         }
@@ -50,7 +58,12 @@ impl MultiPaxos {
 
     /// Schedules an early campaign, staggered by this member's position among the voters, if the member has no active leader.
     pub(super) fn schedule_early_campaign(&mut self) {
-        let position = self.configurations.in_force().voters().iter().position(|voter| *voter == self.node);
+        let position = self
+            .configurations
+            .in_force()
+            .voters()
+            .iter()
+            .position(|voter| *voter == self.node);
         let has_no_leader = match &self.state {
             State::Following(following) => !following.leader_active,
             State::PreVote(pre_vote) => pre_vote.needs_all,
@@ -64,19 +77,32 @@ impl MultiPaxos {
     /// Exchanges commit indices with the other members when a non-voter's leader has timed out. This member may have become a voter without
     /// knowing it. If it is the only voter left, no other member could start a ballot.
     fn exchange_commits(&mut self, effects: &mut Effects<Message>) {
-        let Some(ballot) = self.acceptor.next_ballot(self.node) else { return };
+        let Some(ballot) = self.acceptor.next_ballot(self.node) else {
+            return;
+        };
         if let State::Following(following) = &mut self.state {
             following.leader_active = false; // stop waiting for entries from the lost leader
         }
-        let body = Body::PreElect { commit: self.commit, sizes: self.acceptor.quorum_config() };
-        for member in self.configurations.members().into_iter().filter(|member| *member != self.node) {
+        let body = Body::PreElect {
+            commit: self.commit,
+            sizes: self.acceptor.quorum_config(),
+        };
+        for member in self
+            .configurations
+            .members()
+            .into_iter()
+            .filter(|member| *member != self.node)
+        {
             effects.send(member, After::Now, Message { ballot, body });
         }
     }
 
     /// Returns true if the membership contains any other member.
     pub(super) fn knows_others(&self) -> bool {
-        self.configurations.in_use().flat_map(Membership::members).any(|member| member != self.node)
+        self.configurations
+            .in_use()
+            .flat_map(Membership::members)
+            .any(|member| member != self.node)
     }
 
     /// Responds to a pre-vote request. The promise does not change (omnipaxos #1: ballots that spread by gossip depose healthy leaders).
@@ -88,7 +114,11 @@ impl MultiPaxos {
         effects: &mut Effects<Message>,
     ) {
         let agreed = !self.has_live_leader() && !self.is_lease_granted();
-        let body = Body::PreElectAck { agreed, commit: self.commit, promised: self.acceptor.promised() };
+        let body = Body::PreElectAck {
+            agreed,
+            commit: self.commit,
+            promised: self.acceptor.promised(),
+        };
         effects.send(from, After::Now, Message { ballot, body });
         self.on_peer_commit(from, commit, effects);
     }
@@ -102,10 +132,12 @@ impl MultiPaxos {
         effects: &mut Effects<Message>,
     ) -> bool {
         let (local, newest) = (self.acceptor.quorum_config(), self.configurations.newest());
-        self.mismatched.check(from, remote, local, newest).unwrap_or_else(|problem| {
-            effects.fatal = Some(problem);
-            false
-        })
+        self.mismatched
+            .check(from, remote, local, newest)
+            .unwrap_or_else(|problem| {
+                effects.fatal = Some(problem);
+                false
+            })
     }
 
     /// Returns true if a leader's message arrived within the minimum election timeout. On the leader, returns true if a quorum responded
@@ -139,14 +171,18 @@ impl MultiPaxos {
 
     /// Starts a ballot once quorums of both phases have granted the pre-vote. A leader needs phase 1 to be elected, and phase 2 to stay.
     fn count_pre_votes(&mut self, effects: &mut Effects<Message>) {
-        let State::PreVote(pre_vote) = &self.state else { return };
+        let State::PreVote(pre_vote) = &self.state else {
+            return;
+        };
         let agrees = |voter| pre_vote.agreed.contains(&voter);
         let has_both_quorums = |membership: &Membership| {
             self.quorums.holds(Phase::One, membership, agrees)
                 && self.quorums.holds(Phase::Two, membership, agrees)
         };
         let is_unanimous = self.other_voters().into_iter().all(agrees);
-        if self.configurations.in_use().all(has_both_quorums) && (is_unanimous || !pre_vote.needs_all) {
+        if self.configurations.in_use().all(has_both_quorums)
+            && (is_unanimous || !pre_vote.needs_all)
+        {
             self.begin_ballot(Generation::ZERO, effects);
         }
     }
@@ -154,20 +190,34 @@ impl MultiPaxos {
     /// Starts phase 1 with a new ballot. The ballot is sent only once this member's own promise is durable, so no ballot is started twice,
     /// even after a crash (phxpaxos #145). `after` is the ballot whose leader transfers leadership to this member, or zero.
     pub(super) fn begin_ballot(&mut self, after: Generation, effects: &mut Effects<Message>) {
-        let ballot = self.acceptor.next_ballot(self.node).filter(|_| self.may_promise(self.node, after));
+        let ballot = self
+            .acceptor
+            .next_ballot(self.node)
+            .filter(|_| self.may_promise(self.node, after));
         let Some(ballot) = ballot else { return };
         self.promise(ballot, effects);
         self.timers.draw_election();
         let (now, commit) = (self.timers.now, self.commit);
-        let leading =
-            Leadership::new(self.node, ballot, after, &self.configurations, commit, self.log.last(), now);
+        let leading = Leadership::new(
+            self.node,
+            ballot,
+            after,
+            &self.configurations,
+            commit,
+            self.log.last(),
+            now,
+        );
         self.state = State::Proposing(Box::new(leading));
         self.timers.leads_since = now;
         let mut durable = self.acceptor.unsynced().map_or(After::Now, After::Durable);
         if mutated("paxos/ballot-before-sync") {
             durable = After::Now;
         }
-        let body = Body::Prepare { from: commit.next(), after, sizes: self.acceptor.quorum_config() };
+        let body = Body::Prepare {
+            from: commit.next(),
+            after,
+            sizes: self.acceptor.quorum_config(),
+        };
         for voter in self.other_voters() {
             effects.send(voter, durable, Message { ballot, body });
         }
@@ -193,9 +243,16 @@ impl MultiPaxos {
         }
         if self.leads(ballot) && promised > ballot {
             if mutated("paxos/ballot-raised-while-leading") {
-                let State::Proposing(leading) = &mut self.state else { return };
+                let State::Proposing(leading) = &mut self.state else {
+                    return;
+                };
                 leading.ballot = self.acceptor.next_ballot(self.node).unwrap_or(ballot);
-                return self.acceptor.promise(leading.ballot, self.timers.now, &mut self.log, effects);
+                return self.acceptor.promise(
+                    leading.ballot,
+                    self.timers.now,
+                    &mut self.log,
+                    effects,
+                );
             }
             self.step_down(effects);
         }

@@ -69,8 +69,16 @@ impl MultiPaxos {
             (None, false) => self.pending_sends.get_or_insert(from).accepted = Some((ballot, slot)),
             // A message with entries cannot wait for a write, so the first response has none, and the proposer asks again.
             (Some(seq), false) => {
-                let empty_part = Part { upto: part.from.prev(), accepted: Generation::ZERO, ..part };
-                effects.send(from, After::Durable(seq), self.promise_message(ballot, empty_part));
+                let empty_part = Part {
+                    upto: part.from.prev(),
+                    accepted: Generation::ZERO,
+                    ..part
+                };
+                effects.send(
+                    from,
+                    After::Durable(seq),
+                    self.promise_message(ballot, empty_part),
+                );
             }
             (unsynced, true) => {
                 let after = unsynced.map_or(After::Now, After::Durable);
@@ -85,16 +93,45 @@ impl MultiPaxos {
         let from = from.max(self.reported_commit().next());
         let last = self.log.last();
         match self.log.run_from(from) {
-            Some(run) if run.first <= from => Part { from, upto: run.last, accepted: run.generation, last },
-            Some(run) => Part { from, upto: run.first.prev(), accepted: Generation::ZERO, last },
-            None => Part { from, upto: Index(u64::MAX), accepted: Generation::ZERO, last },
+            Some(run) if run.first <= from => Part {
+                from,
+                upto: run.last,
+                accepted: run.generation,
+                last,
+            },
+            Some(run) => Part {
+                from,
+                upto: run.first.prev(),
+                accepted: Generation::ZERO,
+                last,
+            },
+            None => Part {
+                from,
+                upto: Index(u64::MAX),
+                accepted: Generation::ZERO,
+                last,
+            },
         }
     }
 
     pub(super) fn promise_message(&self, ballot: Generation, part: Part) -> Message {
-        let Part { from, upto, accepted, last } = part;
+        let Part {
+            from,
+            upto,
+            accepted,
+            last,
+        } = part;
         let commit = self.reported_commit();
-        Message { ballot, body: Body::Promise { from, upto, accepted, commit, last } }
+        Message {
+            ballot,
+            body: Body::Promise {
+                from,
+                upto,
+                accepted,
+                commit,
+                last,
+            },
+        }
     }
 
     /// Returns the commit index to send with a promise.
@@ -106,7 +143,9 @@ impl MultiPaxos {
     }
 
     fn nack(&self, to: NodeId, ballot: Generation, effects: &mut Effects<Message>) {
-        let body = Body::Nack { promised: self.acceptor.promised() };
+        let body = Body::Nack {
+            promised: self.acceptor.promised(),
+        };
         effects.send(to, After::Now, Message { ballot, body });
     }
 
@@ -152,7 +191,8 @@ impl MultiPaxos {
         if !was_active {
             self.timers.draw_election();
         }
-        self.timers.follow(self.node, from, self.configurations.in_force());
+        self.timers
+            .follow(self.node, from, self.configurations.in_force());
         if self.lease.is_some() {
             self.grant_lease();
         }
@@ -178,7 +218,8 @@ impl MultiPaxos {
         for entry in &mut *entries {
             if entry.index > commit && !self.holds_at(entry, ballot) {
                 let body = std::mem::take(&mut entry.body);
-                self.log.put(self.timers.now, Entry { body, ..*entry }, effects);
+                self.log
+                    .put(self.timers.now, Entry { body, ..*entry }, effects);
             }
         }
         // Acknowledge only entries of this message that the log holds at exactly this ballot. That now includes all entries above the
@@ -188,7 +229,12 @@ impl MultiPaxos {
         for chunk in entries.chunk_by(|a, b| holds(a) == holds(b)) {
             if holds(&chunk[0]) {
                 let (first, last) = (chunk[0].index, chunk[chunk.len() - 1].index);
-                let body = Body::Accepted { first, last, commit, round };
+                let body = Body::Accepted {
+                    first,
+                    last,
+                    commit,
+                    round,
+                };
                 let mut after = After::Durable(effects.newest_write());
                 if mutated("paxos/ack-before-sync") {
                     after = After::Now;
@@ -198,7 +244,14 @@ impl MultiPaxos {
             }
         }
         if !acknowledged {
-            effects.send(from, After::Now, Message { ballot, body: self.heartbeat_response(round) });
+            effects.send(
+                from,
+                After::Now,
+                Message {
+                    ballot,
+                    body: self.heartbeat_response(round),
+                },
+            );
         }
     }
 
@@ -215,12 +268,18 @@ impl MultiPaxos {
         if first == Index::ZERO || first > last || last.since(first) >= NOOPS_MAX {
             return; // no correct leader sends this; treat as lost
         }
-        let mut noops: Vec<Entry> = (first.0..=last.0).map(|slot| Entry::noop(ballot, Index(slot))).collect();
+        let mut noops: Vec<Entry> = (first.0..=last.0)
+            .map(|slot| Entry::noop(ballot, Index(slot)))
+            .collect();
         self.on_accept(from, ballot, round, &mut noops, effects);
     }
 
     pub(super) fn heartbeat_response(&self, round: ReadRound) -> Body {
-        Body::Heard { commit: self.commit, round, remembered: self.watermark.durable() }
+        Body::Heard {
+            commit: self.commit,
+            round,
+            remembered: self.watermark.durable(),
+        }
     }
 
     fn holds_at(&self, entry: &Entry, ballot: Generation) -> bool {
@@ -230,7 +289,9 @@ impl MultiPaxos {
     /// Advances the commit index towards the index that the leader announced. A slot counts as chosen only if it holds *this* leader's
     /// proposal, because a value of an earlier ballot may differ from the chosen value.
     pub(super) fn follow_commit(&mut self, effects: &mut Effects<Message>) {
-        let State::Following(Following { announced, .. }) = self.state else { return };
+        let State::Following(Following { announced, .. }) = self.state else {
+            return;
+        };
         let ballot = self.acceptor.promised();
         let mut chosen = self.commit;
         while chosen < announced

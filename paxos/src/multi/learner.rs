@@ -10,11 +10,17 @@ impl MultiPaxos {
     /// Handles the commit index that another member has reported.
     ///
     /// A follower with an active leader waits for the entries in flight. Any other member requests missing entries at once.
-    pub(super) fn on_peer_commit(&mut self, from: NodeId, commit: Index, effects: &mut Effects<Message>) {
+    pub(super) fn on_peer_commit(
+        &mut self,
+        from: NodeId,
+        commit: Index,
+        effects: &mut Effects<Message>,
+    ) {
         if from != self.node {
             self.learner.observe_commit(from, commit);
         }
-        let has_active_leader = matches!(&self.state, State::Following(following) if following.leader_active);
+        let has_active_leader =
+            matches!(&self.state, State::Following(following) if following.leader_active);
         if !has_active_leader && !self.learner.is_request_in_flight {
             let source = self.learner.ask(self.commit);
             self.request_chosen(source, effects);
@@ -24,7 +30,8 @@ impl MultiPaxos {
     /// Requests chosen entries that were lost in transit, if any. Called at every heartbeat.
     pub(super) fn catch_up(&mut self, effects: &mut Effects<Message>) {
         if let State::Following(following) = &self.state {
-            self.learner.observe_commit(self.acceptor.promised().node, following.announced);
+            self.learner
+                .observe_commit(self.acceptor.promised().node, following.announced);
         }
         let source = self.learner.catch_up(self.commit);
         self.request_chosen(source, effects);
@@ -32,22 +39,36 @@ impl MultiPaxos {
 
     fn request_chosen(&self, source: Option<NodeId>, effects: &mut Effects<Message>) {
         if let Some(source) = source {
-            let body = Body::Ask { from: self.commit.next() };
-            effects.send(source, After::Now, Message { ballot: self.acceptor.promised(), body });
+            let body = Body::Ask {
+                from: self.commit.next(),
+            };
+            effects.send(
+                source,
+                After::Now,
+                Message {
+                    ballot: self.acceptor.promised(),
+                    body,
+                },
+            );
         }
     }
 
     /// Sends entries that were chosen before this ballot to the peers that lack them, because a leader does not propose those again. The
     /// peers then request the rest without waiting for a heartbeat.
     pub(super) fn send_past_entries(&mut self) {
-        let State::Proposing(leading) = &mut self.state else { return };
-        let (ballot, Some(barrier)) = (leading.ballot, leading.barrier()) else { return };
+        let State::Proposing(leading) = &mut self.state else {
+            return;
+        };
+        let (ballot, Some(barrier)) = (leading.ballot, leading.barrier()) else {
+            return;
+        };
         let (log, known) = (&self.log, self.commit.min(barrier.prev()));
         if leading.peers.iter().all(|peer| peer.commit >= known) {
             return; // the common case
         }
-        let is_past =
-            |slot: &Index| *slot <= known && *slot > log.compacted() && log.ballot_at(*slot) != Some(ballot);
+        let is_past = |slot: &Index| {
+            *slot <= known && *slot > log.compacted() && log.ballot_at(*slot) != Some(ballot)
+        };
         let mut lacking = Vec::new();
         for peer in &mut leading.peers {
             if let Some(slot) = peer.past_from().filter(is_past) {
@@ -84,7 +105,11 @@ impl MultiPaxos {
             if !self.may_follow(ballot) {
                 break;
             }
-            if self.log.ballot_at(entry.index).is_none_or(|accepted| accepted < ballot) {
+            if self
+                .log
+                .ballot_at(entry.index)
+                .is_none_or(|accepted| accepted < ballot)
+            {
                 // Storing a value promises its ballot. A proposer with a lower ballot thereby steps down.
                 if ballot > self.acceptor.promised() {
                     self.promise(ballot, effects);

@@ -1,7 +1,9 @@
 //! [`Message`]: the messages between members, and their encoding.
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{DurableState, Generation, Index, Lane, MessageError, ReadRound, Wire as _, wire};
+use consensus_api::{
+    DurableState, Generation, Index, Lane, MessageError, ReadRound, Wire as _, wire,
+};
 
 use crate::quorum_config::QuorumConfig;
 
@@ -132,9 +134,10 @@ pub const NOOPS_MAX: u64 = 16_384;
 impl consensus_api::Message for Message {
     fn lane(&self) -> Lane {
         match self.body {
-            Body::Accept(_) | Body::AcceptNoops { .. } | Body::Promise { .. } | Body::Learn { .. } => {
-                Lane::Data
-            }
+            Body::Accept(_)
+            | Body::AcceptNoops { .. }
+            | Body::Promise { .. }
+            | Body::Learn { .. } => Lane::Data,
             _ => Lane::Control,
         }
     }
@@ -143,9 +146,10 @@ impl consensus_api::Message for Message {
     fn asserts(&self) -> Option<DurableState> {
         match self.body {
             Body::Accepted { last, .. } => Some(DurableState::new(self.ballot, last)),
-            Body::Prepare { .. } | Body::Promise { .. } | Body::Accept(_) | Body::AcceptNoops { .. } => {
-                Some(DurableState::new(self.ballot, Index::ZERO))
-            }
+            Body::Prepare { .. }
+            | Body::Promise { .. }
+            | Body::Accept(_)
+            | Body::AcceptNoops { .. } => Some(DurableState::new(self.ballot, Index::ZERO)),
             _ => None,
         }
     }
@@ -159,7 +163,12 @@ impl consensus_api::Message for Message {
     }
 }
 
-wire!(LeaderInfo { commit, barrier, round, sizes });
+wire!(LeaderInfo {
+    commit,
+    barrier,
+    round,
+    sizes
+});
 wire!(Message { ballot } Body {
     1 => PreElect { commit, sizes },
     2 => PreElectAck { agreed, commit, promised },

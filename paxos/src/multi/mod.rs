@@ -27,9 +27,9 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use consensus_api::{
-    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry, Event,
-    FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId, PeerProgress,
-    Role, Setup, StartError, Time, TrackedLog,
+    Capabilities, DurableState, Effects, ElectionTimers, Engine, EngineName, EngineStatus, Entry,
+    Event, FlowLimits, Generation, Handover, Index, LogSummary, Membership, MembershipChange,
+    NodeId, PeerProgress, Role, Setup, StartError, Time, TrackedLog,
 };
 
 pub use config::MultiPaxosConfig;
@@ -101,8 +101,12 @@ enum State {
 
 impl Engine for MultiPaxos {
     const NAME: EngineName = EngineName("multi-paxos");
-    const CAPABILITIES: Capabilities =
-        Capabilities { leader: true, leadership_transfer: true, membership_change: true, holes: true };
+    const CAPABILITIES: Capabilities = Capabilities {
+        leader: true,
+        leadership_transfer: true,
+        membership_change: true,
+        holes: true,
+    };
     type Message = Message;
     type Options = MultiPaxosConfig;
 
@@ -113,11 +117,18 @@ impl Engine for MultiPaxos {
     fn step(&mut self, now: Time, event: Event<'_, Message>, effects: &mut Effects<Message>) {
         self.timers.now = self.timers.now.max(now);
         match event {
-            Event::Message { from, message, entries } => self.on_message(from, message, entries, effects),
+            Event::Message {
+                from,
+                message,
+                entries,
+            } => self.on_message(from, message, entries, effects),
             Event::Propose(entry) => self.on_propose(entry, effects),
             Event::Read(id) => self.on_read(id, effects),
             Event::LeaseRead(id) => self.on_lease_read(id, effects),
-            Event::ChangeMembership { proposal, membership } => {
+            Event::ChangeMembership {
+                proposal,
+                membership,
+            } => {
                 self.on_change_membership(proposal, membership, effects);
             }
             Event::TransferLeadership { proposal, to } => {
@@ -149,7 +160,8 @@ impl Engine for MultiPaxos {
             Event::Connected(peer) => self.on_connected(peer, effects),
             Event::SnapshotTaken { mark, keep_from } => {
                 let index = mark.index;
-                self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
+                self.log
+                    .snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
                 self.watermark.record_write(effects.newest_write(), index);
             }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
@@ -170,7 +182,9 @@ impl Engine for MultiPaxos {
     fn deadline(&self) -> Time {
         match &self.state {
             State::Proposing(leading) => leading.heartbeat.0.min(self.transfer.deadline()),
-            _ if self.configurations.has_vote() || self.knows_others() => self.timers.election_due(),
+            _ if self.configurations.has_vote() || self.knows_others() => {
+                self.timers.election_due()
+            }
             _ => Time::MAX,
         }
     }
@@ -179,7 +193,9 @@ impl Engine for MultiPaxos {
         match message.body {
             Body::Prepare { .. } => self.leads(message.ballot),
             // Once a higher ballot is promised, its proposer relies on the report that came with that promise.
-            Body::Promise { .. } | Body::Accepted { .. } => message.ballot == self.acceptor.promised(),
+            Body::Promise { .. } | Body::Accepted { .. } => {
+                message.ballot == self.acceptor.promised()
+            }
             _ => true,
         }
     }
@@ -192,18 +208,33 @@ impl Engine for MultiPaxos {
     }
 
     fn has_news(&self) -> bool {
-        let State::Proposing(leading) = &self.state else { return false };
-        leading.peers.iter().any(|peer| peer.lacks_commit(self.commit)) && self.has_promises()
+        let State::Proposing(leading) = &self.state else {
+            return false;
+        };
+        leading
+            .peers
+            .iter()
+            .any(|peer| peer.lacks_commit(self.commit))
+            && self.has_promises()
     }
 
     #[inline]
     fn standing(&self) -> EngineStatus {
         let (role, leader) = match &self.state {
-            State::Proposing(leading) if leading.barrier().is_some() => (Role::Leader, Some(self.node)),
+            State::Proposing(leading) if leading.barrier().is_some() => {
+                (Role::Leader, Some(self.node))
+            }
             State::Proposing(_) | State::PreVote(_) => (Role::Candidate, None),
             State::Following(following) => {
-                let role = if self.configurations.has_vote() { Role::Follower } else { Role::Learner };
-                (role, following.serving().then_some(self.acceptor.promised().node))
+                let role = if self.configurations.has_vote() {
+                    Role::Follower
+                } else {
+                    Role::Learner
+                };
+                (
+                    role,
+                    following.serving().then_some(self.acceptor.promised().node),
+                )
             }
         };
         EngineStatus {
@@ -235,16 +266,20 @@ impl Engine for MultiPaxos {
     }
 
     fn hears(&self, member: NodeId) -> Option<bool> {
-        let State::Proposing(leading) = &self.state else { return None };
+        let State::Proposing(leading) = &self.state else {
+            return None;
+        };
         if member == self.node {
             return Some(true);
         }
         let peer = leading.peer(member)?;
-        self.timers.is_replica_reachable(peer.last_response.0, peer.contact.0)
+        self.timers
+            .is_replica_reachable(peer.last_response.0, peer.contact.0)
     }
 
     fn commit_quorum(&self) -> usize {
-        self.quorums.size(Phase::Two, self.membership().voters().len())
+        self.quorums
+            .size(Phase::Two, self.membership().voters().len())
     }
 
     fn may_rest(&self) -> bool {
@@ -260,7 +295,8 @@ impl Engine for MultiPaxos {
     }
 
     fn record_down(&mut self, now: Time, member: NodeId) {
-        let is_following = matches!(&self.state, State::Following(following) if following.leader_active);
+        let is_following =
+            matches!(&self.state, State::Following(following) if following.leader_active);
         if is_following && self.acceptor.promised().node == member && self.lease.is_none() {
             self.timers.record_leader_down(now);
         }
@@ -332,7 +368,8 @@ impl MultiPaxos {
     fn promise(&mut self, ballot: Generation, effects: &mut Effects<Message>) {
         self.stop_proposing(effects);
         self.state = State::Following(Following::default());
-        self.acceptor.promise(ballot, self.timers.now, &mut self.log, effects);
+        self.acceptor
+            .promise(ballot, self.timers.now, &mut self.log, effects);
         self.lease_granted_until = self.timers.now;
     }
 
@@ -390,11 +427,35 @@ impl MultiPaxos {
 impl Hash for MultiPaxos {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self {
-            node, initial_members, configurations, quorums, window, acceptor, mismatched, log, ..
+            node,
+            initial_members,
+            configurations,
+            quorums,
+            window,
+            acceptor,
+            mismatched,
+            log,
+            ..
         } = self;
-        (node, initial_members, configurations, quorums, window, acceptor, mismatched, log).hash(state);
+        (
+            node,
+            initial_members,
+            configurations,
+            quorums,
+            window,
+            acceptor,
+            mismatched,
+            log,
+        )
+            .hash(state);
         (self.commit, self.applied, &self.learner).hash(state);
-        (self.forgotten_below, &self.watermark, &self.state, &self.pending_sends).hash(state);
+        (
+            self.forgotten_below,
+            &self.watermark,
+            &self.state,
+            &self.pending_sends,
+        )
+            .hash(state);
         (&self.change, &self.transfer).hash(state);
     }
 }

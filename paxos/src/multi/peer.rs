@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    FlowLimits, Generation, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, TrackedLog, UnhashedTime,
-    Window,
+    FlowLimits, Generation, Index, NodeId, PeerProgress, ReadRound, StoreId, Time, TrackedLog,
+    UnhashedTime, Window,
 };
 
 use super::slots::Slots;
@@ -95,8 +95,17 @@ impl Peer {
 
     /// Returns the next range of this ballot's entries to send. Slots up to the peer's commit index are skipped, because the peer may have
     /// compacted them and would never acknowledge them.
-    pub(super) fn next_range(&self, log: &TrackedLog, ballot: Generation) -> Option<(Index, Index)> {
-        log.range_at_ballot(self.next.max(self.commit.next()).max(log.compacted().next()), ballot)
+    pub(super) fn next_range(
+        &self,
+        log: &TrackedLog,
+        ballot: Generation,
+    ) -> Option<(Index, Index)> {
+        log.range_at_ballot(
+            self.next
+                .max(self.commit.next())
+                .max(log.compacted().next()),
+            ballot,
+        )
     }
 
     /// Returns true if `commit` has not been sent to the peer, and no pending proposals will carry it.
@@ -122,7 +131,14 @@ impl Peer {
         }
         self.acked.insert(first.max(commit.next()), last);
         // The peer does not acknowledge the slots of a frame that it knows to be chosen.
-        self.window.free_range(if first <= self.commit.next() { Index::ZERO } else { first }, last);
+        self.window.free_range(
+            if first <= self.commit.next() {
+                Index::ZERO
+            } else {
+                first
+            },
+            last,
+        );
     }
 
     /// Records the peer's commit index. Slots up to that index need no acknowledgement.
@@ -169,13 +185,17 @@ impl Peer {
     }
 
     fn rewind(&mut self) {
-        self.next = self.window.lose_all().map_or(self.next, |first| first.min(self.next));
+        self.next = self
+            .window
+            .lose_all()
+            .map_or(self.next, |first| first.min(self.next));
         (self.oldest_at_heartbeat, self.stalled) = (None, false);
     }
 
     /// Returns true if the peer was removed, and either knows that or has had `timeout` to learn it.
     pub(super) fn is_gone(&self, now: Time, timeout: Duration) -> bool {
-        self.leaving.is_some_and(|(since, removal)| self.commit >= removal || now.since(since.0) >= timeout)
+        self.leaving
+            .is_some_and(|(since, removal)| self.commit >= removal || now.since(since.0) >= timeout)
     }
 
     /// Returns true if the peer is reachable and holds all of this ballot's proposals below `next`.
@@ -185,7 +205,8 @@ impl Peer {
 
     /// Returns the match index: the last slot up to which the peer's log is known to match the leader's log.
     pub(super) fn matched(&self, commit: Index) -> Index {
-        self.commit.max(self.acked.contiguous_end(self.commit.min(commit)))
+        self.commit
+            .max(self.acked.contiguous_end(self.commit.min(commit)))
     }
 
     /// Converts this progress into the type that all engines report.

@@ -38,10 +38,15 @@ impl MultiPaxos {
         let mut pending_sends = std::mem::take(&mut self.pending_sends);
         for pending in pending_sends.idle() {
             let report = self.send_report(pending, effects);
-            let learn = |ballot| Message { ballot, body: Body::Learn { commit: self.commit } };
+            let learn = |ballot| Message {
+                ballot,
+                body: Body::Learn {
+                    commit: self.commit,
+                },
+            };
             let bytes_max = self.limits.frame_bytes_max;
-            pending.loading =
-                report.or_else(|| pending.send_chosen(&self.log, self.commit, bytes_max, learn, effects));
+            pending.loading = report
+                .or_else(|| pending.send_chosen(&self.log, self.commit, bytes_max, learn, effects));
         }
         self.pending_sends = pending_sends;
     }
@@ -54,12 +59,17 @@ impl MultiPaxos {
         let (ballot, from) = pending.accepted?;
         let part = self.report(from);
         let nothing_left = part.accepted == Generation::ZERO;
-        if ballot != self.acceptor.promised() || self.acceptor.unsynced().is_some() || nothing_left {
+        if ballot != self.acceptor.promised() || self.acceptor.unsynced().is_some() || nothing_left
+        {
             pending.accepted = None; // the proposer asks again if it still needs this part
             return None;
         }
         let bytes_max = self.limits.frame_bytes_max;
-        let range = EntryRange { first: part.from, last: part.upto, bytes_max };
+        let range = EntryRange {
+            first: part.from,
+            last: part.upto,
+            bytes_max,
+        };
         effects.send_entries(pending.to, self.promise_message(ballot, part), range);
         Some(Purpose::Accepted)
     }

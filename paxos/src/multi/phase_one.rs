@@ -53,26 +53,45 @@ pub(super) struct Part {
 impl PhaseOne {
     /// Creates the state before any promise. `last` is the highest slot in which this member itself has accepted a value.
     pub(super) fn new(voters: Vec<NodeId>, last: Index) -> Self {
-        let report = |voter| Report { voter, covered: None, is_requested: true };
+        let report = |voter| Report {
+            voter,
+            covered: None,
+            is_requested: true,
+        };
         let reports = voters.into_iter().map(report).collect();
-        Self { reports, values: BTreeMap::new(), bytes: 0, chosen: Index::ZERO, last }
+        Self {
+            reports,
+            values: BTreeMap::new(),
+            bytes: 0,
+            chosen: Index::ZERO,
+            last,
+        }
     }
 
     fn report(&self, voter: NodeId) -> Option<&Report> {
-        self.reports.binary_search_by_key(&voter, |report| report.voter).ok().map(|at| &self.reports[at])
+        self.reports
+            .binary_search_by_key(&voter, |report| report.voter)
+            .ok()
+            .map(|at| &self.reports[at])
     }
 
     fn report_mut(&mut self, voter: NodeId) -> Option<&mut Report> {
-        let at = self.reports.binary_search_by_key(&voter, |report| report.voter).ok()?;
+        let at = self
+            .reports
+            .binary_search_by_key(&voter, |report| report.voter)
+            .ok()?;
         Some(&mut self.reports[at])
     }
 
     pub(super) fn has_promised(&self, voter: NodeId) -> bool {
-        self.report(voter).is_some_and(|report| report.covered.is_some())
+        self.report(voter)
+            .is_some_and(|report| report.covered.is_some())
     }
 
     fn covered(&self, voter: NodeId) -> u64 {
-        self.report(voter).and_then(|report| report.covered).map_or(0, |covered| covered.0)
+        self.report(voter)
+            .and_then(|report| report.covered)
+            .map_or(0, |covered| covered.0)
     }
 
     /// Discards the promise and report of a voter whose disk was replaced.
@@ -84,8 +103,18 @@ impl PhaseOne {
     pub(super) fn set_voters(&mut self, voters: &[NodeId]) {
         self.reports.retain(|report| voters.contains(&report.voter));
         for voter in voters {
-            if let Err(at) = self.reports.binary_search_by_key(voter, |report| report.voter) {
-                self.reports.insert(at, Report { voter: *voter, covered: None, is_requested: false });
+            if let Err(at) = self
+                .reports
+                .binary_search_by_key(voter, |report| report.voter)
+            {
+                self.reports.insert(
+                    at,
+                    Report {
+                        voter: *voter,
+                        covered: None,
+                        is_requested: false,
+                    },
+                );
             }
         }
     }
@@ -99,7 +128,9 @@ impl PhaseOne {
 
     /// Marks all requests in flight as lost, so that they are repeated. Called at every heartbeat.
     pub(super) fn ask_again(&mut self) {
-        self.reports.iter_mut().for_each(|report| report.is_requested = false);
+        self.reports
+            .iter_mut()
+            .for_each(|report| report.is_requested = false);
     }
 
     /// Keeps a reported value unless its slot has a value of a higher ballot. Only the highest *accepted* ballot in *that* slot counts
@@ -119,7 +150,11 @@ impl PhaseOne {
 
     /// Removes and returns the value to propose in `slot`, and discards the values of lower slots.
     fn take(&mut self, slot: Index) -> Option<Entry> {
-        while let Some(first) = self.values.first_entry().filter(|first| *first.key() <= slot) {
+        while let Some(first) = self
+            .values
+            .first_entry()
+            .filter(|first| *first.key() <= slot)
+        {
             let entry = first.remove();
             self.bytes -= entry.record_len();
             if entry.index == slot {
@@ -156,24 +191,40 @@ impl MultiPaxos {
         }
         self.record_contact(from);
         let known = self.commit.max(commit); // chosen slots need no report
-        let State::Proposing(leading) = &mut self.state else { return };
+        let State::Proposing(leading) = &mut self.state else {
+            return;
+        };
         let (next, phase_one) = (leading.next, &mut leading.phase_one);
         let known = known.max(next.prev()); // neither do slots in which this ballot has proposed
         let is_valid = is_well_formed(entries)
-            && entries.iter().all(|entry| entry.generation == part.accepted && entry.generation <= ballot)
+            && entries
+                .iter()
+                .all(|entry| entry.generation == part.accepted && entry.generation <= ballot)
             && entries.first().is_none_or(|first| first.index == part.from);
-        let Some(report) = phase_one.report_mut(from).filter(|_| is_valid) else { return };
+        let Some(report) = phase_one.report_mut(from).filter(|_| is_valid) else {
+            return;
+        };
         report.is_requested = false;
         let covered = report.covered.unwrap_or_default().max(known);
         let upto = entries.last().map_or(part.upto, |last| last.index);
         // A part that does not continue the previous part leaves the slots between uncovered.
         let continues = part.from <= covered.next();
-        let upto = if upto >= part.last && continues { Index(u64::MAX) } else { upto };
-        report.covered = Some(if continues { covered.max(upto) } else { covered });
+        let upto = if upto >= part.last && continues {
+            Index(u64::MAX)
+        } else {
+            upto
+        };
+        report.covered = Some(if continues {
+            covered.max(upto)
+        } else {
+            covered
+        });
         phase_one.chosen = phase_one.chosen.max(commit);
         phase_one.last = phase_one.last.max(part.last);
         // Values below the next slot, and values of this ballot, were already adopted from earlier reports.
-        let open = entries.iter().filter(|entry| entry.index >= next && entry.generation < ballot);
+        let open = entries
+            .iter()
+            .filter(|entry| entry.index >= next && entry.generation < ballot);
         open.for_each(|entry| phase_one.adopt(entry));
     }
 
@@ -181,7 +232,14 @@ impl MultiPaxos {
     /// exempt from the budget.
     pub(super) fn pull_reports(&mut self, effects: &mut Effects<Message>) {
         let (commit, window) = (self.commit, self.window);
-        let Self { state: State::Proposing(leading), acceptor, .. } = self else { return };
+        let Self {
+            state: State::Proposing(leading),
+            acceptor,
+            ..
+        } = self
+        else {
+            return;
+        };
         let (ballot, after, next) = (leading.ballot, leading.after, leading.next);
         if next <= leading.free_upto {
             return; // phase 1 has already covered the next slot
@@ -194,10 +252,15 @@ impl MultiPaxos {
         let end = commit.plus(window);
         let mut own_report_from = None;
         for report in &mut phase_one.reports {
-            let from = report.covered.unwrap_or_default().max(commit).max(next.prev()).next();
-            let wanted = report
+            let from = report
                 .covered
-                .is_none_or(|covered| covered < Index(u64::MAX) && from <= end && (!is_full || from <= next));
+                .unwrap_or_default()
+                .max(commit)
+                .max(next.prev())
+                .next();
+            let wanted = report.covered.is_none_or(|covered| {
+                covered < Index(u64::MAX) && from <= end && (!is_full || from <= next)
+            });
             if !wanted || report.is_requested {
                 continue;
             }
@@ -208,7 +271,14 @@ impl MultiPaxos {
                 effects.send(
                     report.voter,
                     After::Now,
-                    Message { ballot, body: Body::Prepare { from, after, sizes: acceptor.quorum_config() } },
+                    Message {
+                        ballot,
+                        body: Body::Prepare {
+                            from,
+                            after,
+                            sizes: acceptor.quorum_config(),
+                        },
+                    },
                 );
             }
         }
@@ -231,16 +301,20 @@ impl MultiPaxos {
     /// frees a slot that phase 1 has not covered.
     #[inline]
     pub(super) fn propose_open_slots(&mut self, effects: &mut Effects<Message>) {
-        let State::Proposing(leading) = &self.state else { return };
+        let State::Proposing(leading) = &self.state else {
+            return;
+        };
         let is_free = self.is_next_slot_free(leading);
-        if !is_free || !leading.queue.is_empty() || self.configurations.takes_effect_at().is_some() {
+        if !is_free || !leading.queue.is_empty() || self.configurations.takes_effect_at().is_some()
+        {
             self.fill_open_slots(effects);
         }
     }
 
     /// Returns true if the next slot is not chosen and holds no value of an earlier ballot.
     fn is_next_slot_free(&self, leading: &Leadership) -> bool {
-        leading.next > self.commit.max(leading.phase_one.chosen) && leading.next <= leading.free_upto
+        leading.next > self.commit.max(leading.phase_one.chosen)
+            && leading.next <= leading.free_upto
     }
 
     /// Proposes the values of earlier ballots again, in slot order, as far as a quorum's reports and the window reach.
@@ -256,7 +330,9 @@ impl MultiPaxos {
     fn fill_open_slots(&mut self, effects: &mut Effects<Message>) {
         loop {
             let (commit, quorums) = (self.commit, self.quorums);
-            let State::Proposing(leading) = &mut self.state else { return };
+            let State::Proposing(leading) = &mut self.state else {
+                return;
+            };
             let mut chosen = leading.phase_one.chosen;
             if mutated("paxos/next-slot-by-votes-alone") {
                 chosen = commit;
@@ -266,20 +342,34 @@ impl MultiPaxos {
             if !self.is_in_window(slot) {
                 return;
             }
-            let Self { state: State::Proposing(leading), configurations, scratch, window, .. } = self else {
+            let Self {
+                state: State::Proposing(leading),
+                configurations,
+                scratch,
+                window,
+                ..
+            } = self
+            else {
                 return;
             };
             let phase_one = &mut leading.phase_one;
             if slot <= leading.free_upto {
-                if configurations.takes_effect_at().is_none_or(|first| first < slot) {
+                if configurations
+                    .takes_effect_at()
+                    .is_none_or(|first| first < slot)
+                {
                     return self.propose_queued(effects);
                 }
                 self.propose(Entry::noop(Generation::ZERO, slot), effects);
                 continue;
             }
             let reported = |voter| phase_one.covered(voter);
-            let covered = quorums.reached(Phase::One, configurations.at(slot), scratch, reported).map(Index);
-            let Some(covered) = covered.filter(|covered| *covered >= slot) else { return };
+            let covered = quorums
+                .reached(Phase::One, configurations.at(slot), scratch, reported)
+                .map(Index);
+            let Some(covered) = covered.filter(|covered| *covered >= slot) else {
+                return;
+            };
             let mut left = phase_one.take(slot);
             if mutated("paxos/nothing-adopted") {
                 left = None;
@@ -290,7 +380,11 @@ impl MultiPaxos {
             // A free slot needs complete reports from a quorum. The first free slot gets the barrier; later free slots are left to clients.
             let entry = match left {
                 _ if is_free && covered < Index(u64::MAX) => return,
-                _ if is_free && leading.mark_free(slot, configurations.last_with_same_voters(slot)) => noop,
+                _ if is_free
+                    && leading.mark_free(slot, configurations.last_with_same_voters(slot)) =>
+                {
+                    noop
+                }
                 _ if is_free => continue,
                 Some(entry) => entry,
                 None => {

@@ -11,9 +11,13 @@ impl MultiPaxos {
     pub(super) fn on_propose(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         let (proposal, ballot) = (entry.proposal, self.acceptor.promised());
         let outcome = match &mut self.state {
-            State::Proposing(leading) if leading.barrier().is_some() && !self.transfer.is_in_progress() => {
+            State::Proposing(leading)
+                if leading.barrier().is_some() && !self.transfer.is_in_progress() =>
+            {
                 if entry.kind == EntryKind::Membership {
-                    Outcome::Refused(Refusal::Invalid("a membership is changed by asking for the change"))
+                    Outcome::Refused(Refusal::Invalid(
+                        "a membership is changed by asking for the change",
+                    ))
                 } else {
                     leading.queue.push_back(entry);
                     self.propose_queued(effects);

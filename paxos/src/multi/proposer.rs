@@ -60,7 +60,10 @@ impl Leadership {
         last: Index,
         now: Time,
     ) -> Self {
-        let others = configurations.members().into_iter().filter(|member| *member != node);
+        let others = configurations
+            .members()
+            .into_iter()
+            .filter(|member| *member != node);
         let mut phase_one = PhaseOne::new(configurations.voters(), last);
         phase_one.expect_own_report(node);
         Self {
@@ -111,20 +114,30 @@ impl Leadership {
 
     /// Returns the slots above the commit index that `member` has durably accepted at this ballot. `node` is this leader's id.
     pub(super) fn votes(&self, node: NodeId, member: NodeId) -> Option<&Slots> {
-        if member == node { Some(&self.own_votes) } else { self.peer(member).map(|peer| &peer.acked) }
+        if member == node {
+            Some(&self.own_votes)
+        } else {
+            self.peer(member).map(|peer| &peer.acked)
+        }
     }
 
     /// Returns the number of members that have accepted any slot above the commit index.
     fn members_with_votes(&self) -> usize {
         usize::from(!self.own_votes.is_empty())
-            + self.peers.iter().filter(|peer| !peer.acked.is_empty()).count()
+            + self
+                .peers
+                .iter()
+                .filter(|peer| !peer.acked.is_empty())
+                .count()
     }
 
     /// Discards the votes up to the new commit index `index`, and the no-op ranges up to `compacted`.
     pub(super) fn discard_votes_upto(&mut self, index: Index, compacted: Index) {
         self.noops.drop_upto(compacted);
         self.own_votes.drop_upto(index);
-        self.peers.iter_mut().for_each(|peer| peer.acked.drop_upto(index));
+        self.peers
+            .iter_mut()
+            .for_each(|peer| peer.acked.drop_upto(index));
     }
 
     /// Returns true if `commit` covers a slot in which this leader has not proposed, which proves that another leader has replaced it.
@@ -133,7 +146,12 @@ impl Leadership {
     }
 
     pub(super) fn info(&self, commit: Index, sizes: QuorumConfig) -> LeaderInfo {
-        LeaderInfo { commit, barrier: self.barrier().unwrap_or_default(), round: self.reads.newest(), sizes }
+        LeaderInfo {
+            commit,
+            barrier: self.barrier().unwrap_or_default(),
+            round: self.reads.newest(),
+            sizes,
+        }
     }
 
     /// Returns this member's pending writes, for the invariant checks.
@@ -144,13 +162,17 @@ impl Leadership {
 
 impl MultiPaxos {
     pub(super) fn peer_mut(&mut self, id: NodeId) -> Option<&mut Peer> {
-        let State::Proposing(leading) = &mut self.state else { return None };
+        let State::Proposing(leading) = &mut self.state else {
+            return None;
+        };
         leading.peers.iter_mut().find(|peer| peer.id == id)
     }
 
     /// Proposes a value in the next slot at this ballot. This member accepts the value first, and writes it in parallel with replication.
     pub(super) fn propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
-        let State::Proposing(leading) = &mut self.state else { return };
+        let State::Proposing(leading) = &mut self.state else {
+            return;
+        };
         let slot = leading.next;
         entry.generation = leading.ballot;
         entry.index = slot;
@@ -171,7 +193,9 @@ impl MultiPaxos {
     /// Counts this member's own votes for the writes up to `durable`.
     pub(super) fn on_own_votes_durable(&mut self, durable: WriteSeq) {
         let commit = self.commit;
-        let State::Proposing(leading) = &mut self.state else { return };
+        let State::Proposing(leading) = &mut self.state else {
+            return;
+        };
         while let Some((seq, first, last)) = leading.pending_writes.front().copied()
             && seq <= durable
         {
@@ -182,26 +206,46 @@ impl MultiPaxos {
 
     /// Returns true if a quorum has accepted this ballot's proposal in `slot`.
     pub(super) fn has_quorum_at(&self, slot: Index) -> bool {
-        let State::Proposing(leading) = &self.state else { return false };
-        let accepted = |voter| leading.votes(self.node, voter).is_some_and(|votes| votes.contains(slot));
-        self.quorums.holds(Phase::Two, self.configurations.at(slot), accepted)
+        let State::Proposing(leading) = &self.state else {
+            return false;
+        };
+        let accepted = |voter| {
+            leading
+                .votes(self.node, voter)
+                .is_some_and(|votes| votes.contains(slot))
+        };
+        self.quorums
+            .holds(Phase::Two, self.configurations.at(slot), accepted)
     }
 
     /// Advances the commit index over the consecutive slots that a quorum has accepted at this ballot. Returns true if the index advanced
     /// but not to the end of the log. The caller then calls again, because the next slots may have a quorum of different voters.
     pub(super) fn advance_chosen(&mut self, effects: &mut Effects<Message>) -> bool {
         let (node, commit, quorums) = (self.node, self.commit, self.quorums);
-        let Self { state: State::Proposing(leading), configurations, scratch, .. } = self else {
+        let Self {
+            state: State::Proposing(leading),
+            configurations,
+            scratch,
+            ..
+        } = self
+        else {
             return false;
         };
         let members = configurations.at(commit.next());
         if leading.members_with_votes() < quorums.size(Phase::Two, members.voters().len()) {
             return false; // the common case, and cheaper than computing the quorum's match index
         }
-        let contiguous_end =
-            |voter| leading.votes(node, voter).map_or(0, |votes| votes.contiguous_end(commit).0);
-        let chosen = quorums.reached(Phase::Two, members, scratch, contiguous_end).map(Index);
-        let Some(chosen) = chosen.filter(|chosen| *chosen > commit) else { return false };
+        let contiguous_end = |voter| {
+            leading
+                .votes(node, voter)
+                .map_or(0, |votes| votes.contiguous_end(commit).0)
+        };
+        let chosen = quorums
+            .reached(Phase::Two, members, scratch, contiguous_end)
+            .map(Index);
+        let Some(chosen) = chosen.filter(|chosen| *chosen > commit) else {
+            return false;
+        };
         let chosen = chosen.min(configurations.last_with_same_voters(commit.next()));
         self.commit_upto(chosen, effects);
         chosen < self.log.last()
@@ -216,7 +260,9 @@ impl MultiPaxos {
         round: ReadRound,
         commit: Index,
     ) {
-        let State::Proposing(leading) = &mut self.state else { return };
+        let State::Proposing(leading) = &mut self.state else {
+            return;
+        };
         let (now, newest) = (self.timers.now, leading.reads.newest());
         if leading.ballot == ballot
             && let Some(peer) = leading.peers.iter_mut().find(|peer| peer.id == from)
@@ -237,7 +283,13 @@ impl MultiPaxos {
 
     /// Records that a member has durably accepted this ballot's proposals in `first..=last`. Each slot counts individually: a gap between
     /// two acknowledgements is not acknowledged (oxia #1239).
-    pub(super) fn on_accepted(&mut self, from: NodeId, ballot: Generation, first: Index, last: Index) {
+    pub(super) fn on_accepted(
+        &mut self,
+        from: NodeId,
+        ballot: Generation,
+        first: Index,
+        last: Index,
+    ) {
         let commit = self.commit;
         let mut counts = self.leads(ballot);
         counts |= mutated("paxos/ack-of-another-ballot");
@@ -245,10 +297,19 @@ impl MultiPaxos {
             return;
         }
         if mutated("paxos/votes-not-voters") {
-            let State::Proposing(leading) = &mut self.state else { return };
-            let is_repeated = leading.peer(from).is_some_and(|peer| peer.acked.contains(first));
-            let other = leading.peers.iter_mut().find(|peer| is_repeated && !peer.acked.contains(first));
-            other.into_iter().for_each(|other| other.acked.insert(first, last));
+            let State::Proposing(leading) = &mut self.state else {
+                return;
+            };
+            let is_repeated = leading
+                .peer(from)
+                .is_some_and(|peer| peer.acked.contains(first));
+            let other = leading
+                .peers
+                .iter_mut()
+                .find(|peer| is_repeated && !peer.acked.contains(first));
+            other
+                .into_iter()
+                .for_each(|other| other.acked.insert(first, last));
         }
         if let Some(peer) = self.peer_mut(from) {
             peer.record_accepted(first, last, commit);
@@ -256,7 +317,12 @@ impl MultiPaxos {
     }
 
     /// Handles a heartbeat response, which may show that entries in flight are lost.
-    pub(super) fn on_heartbeat_response(&mut self, from: NodeId, ballot: Generation, remembered: Index) {
+    pub(super) fn on_heartbeat_response(
+        &mut self,
+        from: NodeId,
+        ballot: Generation,
+        remembered: Index,
+    ) {
         if self.leads(ballot)
             && let Some(peer) = self.peer_mut(from)
         {
@@ -274,10 +340,19 @@ impl MultiPaxos {
     /// Handles a new connection to a peer. A leader sends a heartbeat at once, and a member without a leader may campaign early.
     pub(super) fn on_connected(&mut self, id: NodeId, effects: &mut Effects<Message>) {
         self.schedule_early_campaign();
-        let State::Proposing(leading) = &self.state else { return };
+        let State::Proposing(leading) = &self.state else {
+            return;
+        };
         if self.has_promises() && leading.peer(id).is_some() {
             let body = Body::Heartbeat(leading.info(self.commit, self.acceptor.quorum_config()));
-            effects.send(id, After::Now, Message { ballot: leading.ballot, body });
+            effects.send(
+                id,
+                After::Now,
+                Message {
+                    ballot: leading.ballot,
+                    body,
+                },
+            );
         }
     }
 
@@ -292,7 +367,8 @@ impl MultiPaxos {
             self.step_down(effects);
             if self.learner.knows_of(self.commit.next()) {
                 // Delay the next election, so that a member that has the slot starts the next ballot.
-                self.timers.election = self.timers.election + self.timers.timing.election_timeout_max;
+                self.timers.election =
+                    self.timers.election + self.timers.timing.election_timeout_max;
             }
             return;
         }
@@ -305,7 +381,9 @@ impl MultiPaxos {
             leading.phase_one.ask_again();
             let (now, timeout) = (self.timers.now, self.timers.timing.election_timeout_max);
             // Keep removed members until the change is complete, so that they learn of its end.
-            leading.peers.retain(|peer| is_changing || !peer.is_gone(now, timeout));
+            leading
+                .peers
+                .retain(|peer| is_changing || !peer.is_gone(now, timeout));
         }
         self.catch_up(effects);
         self.send_heartbeats(effects);
@@ -321,7 +399,9 @@ impl MultiPaxos {
     fn is_stuck_on_chosen_slot(&mut self) -> bool {
         let slot = self.commit.next();
         let is_catching_up = self.learner.knows_of(slot) && self.learner.has_moved(self.commit);
-        let State::Proposing(leading) = &mut self.state else { return false };
+        let State::Proposing(leading) = &mut self.state else {
+            return false;
+        };
         let is_in_flight = self.log.ballot_at(slot) == Some(leading.ballot)
             && leading.peers.iter().all(|peer| peer.commit < slot);
         if is_catching_up || slot >= leading.next || is_in_flight {
@@ -332,14 +412,17 @@ impl MultiPaxos {
 
     /// Returns true once a phase 1 quorum has promised. No heartbeat, commit index or proposal is sent before that.
     pub(super) fn has_promises(&self) -> bool {
-        let State::Proposing(leading) = &self.state else { return false };
+        let State::Proposing(leading) = &self.state else {
+            return false;
+        };
         leading.barrier().is_some() || self.has_quorum_of_promises(&leading.phase_one)
     }
 
     #[cold]
     fn has_quorum_of_promises(&self, phase_one: &PhaseOne) -> bool {
         let members = self.configurations.at(self.commit.next());
-        self.quorums.holds(Phase::One, members, |voter| phase_one.has_promised(voter))
+        self.quorums
+            .holds(Phase::One, members, |voter| phase_one.has_promised(voter))
     }
 
     pub(super) fn send_heartbeats(&mut self, effects: &mut Effects<Message>) {
@@ -347,7 +430,9 @@ impl MultiPaxos {
             return;
         }
         let (now, lease) = (self.timers.now, self.lease);
-        let State::Proposing(leading) = &mut self.state else { return };
+        let State::Proposing(leading) = &mut self.state else {
+            return;
+        };
         if let Some(lease) = lease {
             leading.reads.begin_round(now, lease);
         }
@@ -355,21 +440,35 @@ impl MultiPaxos {
         let info = leading.info(self.commit, self.acceptor.quorum_config());
         for peer in &mut leading.peers {
             // Do not announce slots whose proposals have not been sent yet. The peer would treat them as lost, and request them.
-            let commit = if peer.loading { info.commit.min(peer.next.prev()) } else { info.commit };
+            let commit = if peer.loading {
+                info.commit.min(peer.next.prev())
+            } else {
+                info.commit
+            };
             peer.commit_sent = commit;
             let body = Body::Heartbeat(LeaderInfo { commit, ..info });
-            effects.send(peer.id, After::Now, Message { ballot: leading.ballot, body });
+            effects.send(
+                peer.id,
+                After::Now,
+                Message {
+                    ballot: leading.ballot,
+                    body,
+                },
+            );
         }
     }
 
     /// Returns true if a phase 2 quorum responded within the minimum election timeout. Until the barrier, a phase 1 quorum is needed too.
     pub(super) fn has_quorum_contact(&self) -> bool {
-        let State::Proposing(leading) = &self.state else { return false };
+        let State::Proposing(leading) = &self.state else {
+            return false;
+        };
         let is_active = |member| {
             let contact = leading.peer(member).map(|peer| peer.contact.0);
             member == self.node || contact.is_some_and(|contact| !self.timers.is_long_ago(contact))
         };
-        let active = |phase| move |membership: &Membership| self.quorums.holds(phase, membership, is_active);
+        let active =
+            |phase| move |membership: &Membership| self.quorums.holds(phase, membership, is_active);
         self.configurations.in_use().all(active(Phase::Two))
             && (leading.barrier().is_some() || self.configurations.in_use().all(active(Phase::One)))
     }

@@ -37,7 +37,9 @@ impl MultiPaxos {
     }
 
     pub(super) fn heartbeat_to(&self, member: NodeId) -> Option<Message> {
-        let State::Proposing(leading) = &self.state else { return None };
+        let State::Proposing(leading) = &self.state else {
+            return None;
+        };
         // Only a serving leader, which has proposed its first no-op (the barrier), sends heartbeats, and only to its peers.
         leading.barrier().and(leading.peer(member))?;
         Some(Message {
@@ -52,12 +54,18 @@ impl MultiPaxos {
             State::Following(following)
                 if following.leader_active && self.acceptor.promised().node == member =>
             {
-                self.timers.record_host_heartbeat(at, (self.node, member), self.configurations.in_force());
+                self.timers.record_host_heartbeat(
+                    at,
+                    (self.node, member),
+                    self.configurations.in_force(),
+                );
             }
             State::Proposing(leading) => {
                 // A lagging member may have no replica on its host. Renewing its contact would prevent quiescence for ever.
-                if let Some(peer) =
-                    leading.peers.iter_mut().find(|peer| peer.id == member && peer.commit >= self.commit)
+                if let Some(peer) = leading
+                    .peers
+                    .iter_mut()
+                    .find(|peer| peer.id == member && peer.commit >= self.commit)
                 {
                     peer.contact = UnhashedTime(peer.contact.0.max(at));
                 }

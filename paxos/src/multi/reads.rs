@@ -44,7 +44,13 @@ impl MultiPaxos {
         let (node, commit, quorums, now) = (self.node, self.commit, self.quorums, self.timers.now);
         let mut has_transferred = self.transfer.began().is_some();
         has_transferred &= !mutated("paxos/lease-after-handing-over");
-        let Self { state: State::Proposing(leading), configurations, scratch, lease: Some(lease), .. } = self
+        let Self {
+            state: State::Proposing(leading),
+            configurations,
+            scratch,
+            lease: Some(lease),
+            ..
+        } = self
         else {
             return false;
         };
@@ -54,8 +60,12 @@ impl MultiPaxos {
             return false;
         }
         let round_of = |member| leading.round_of(node, member);
-        let confirmed = quorums.reached(Phase::Two, members, scratch, round_of).unwrap_or_default();
-        leading.reads.proves_lease(ReadRound(confirmed), now, *lease)
+        let confirmed = quorums
+            .reached(Phase::Two, members, scratch, round_of)
+            .unwrap_or_default();
+        leading
+            .reads
+            .proves_lease(ReadRound(confirmed), now, *lease)
     }
 
     /// Grants the leader a lease: this member promises nothing to other proposers for the minimum election timeout. The grant starts when
@@ -92,13 +102,23 @@ impl MultiPaxos {
     /// Completes the reads for which a quorum has confirmed the leadership.
     pub(super) fn complete_reads(&mut self, effects: &mut Effects<Message>) {
         let (node, commit, quorums) = (self.node, self.commit, self.quorums);
-        let Self { state: State::Proposing(leading), configurations, scratch, .. } = self else { return };
+        let Self {
+            state: State::Proposing(leading),
+            configurations,
+            scratch,
+            ..
+        } = self
+        else {
+            return;
+        };
         if leading.reads.is_empty() {
             return;
         }
         let members = configurations.at(commit.next());
         let round_of = |member| leading.round_of(node, member);
-        let mut confirmed = quorums.reached(Phase::Two, members, scratch, round_of).unwrap_or_default();
+        let mut confirmed = quorums
+            .reached(Phase::Two, members, scratch, round_of)
+            .unwrap_or_default();
         if mutated("paxos/read-without-a-quorum") {
             confirmed = leading.reads.newest().0;
         }

@@ -25,10 +25,14 @@ impl Slots {
     #[cold]
     fn join(&mut self, first: Index, last: Index) {
         let from = self.ranges.partition_point(|(_, end)| end.next() < first);
-        let upto = self.ranges.partition_point(|(start, _)| *start <= last.next());
+        let upto = self
+            .ranges
+            .partition_point(|(start, _)| *start <= last.next());
         let joined = self.ranges[from..upto]
             .iter()
-            .fold((first, last), |(start, end), range| (start.min(range.0), end.max(range.1)));
+            .fold((first, last), |(start, end), range| {
+                (start.min(range.0), end.max(range.1))
+            });
         self.ranges.splice(from..upto, [joined]);
     }
 
@@ -39,7 +43,9 @@ impl Slots {
             [only] => Some(only).filter(|(_, end)| *end > after),
             ranges => ranges.get(ranges.partition_point(|(_, end)| *end <= after)),
         };
-        range.filter(|(start, _)| *start <= after.next()).map_or(after, |(_, end)| *end)
+        range
+            .filter(|(start, _)| *start <= after.next())
+            .map_or(after, |(_, end)| *end)
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -57,7 +63,10 @@ impl Slots {
             return (last, false);
         }
         let at = self.ranges.partition_point(|(_, end)| *end < first);
-        match self.ranges[at..].iter().find(|(start, end)| end.next().since(*start) >= len_min) {
+        match self.ranges[at..]
+            .iter()
+            .find(|(start, end)| end.next().since(*start) >= len_min)
+        {
             Some((start, end)) if *start <= first => (last.min(*end), true),
             Some((start, _)) => (last.min(start.prev()), false),
             None => (last, false),
@@ -97,11 +106,21 @@ mod tests {
         };
         assert_eq!(cut(1, 20, 1), (2, false));
         assert_eq!(cut(1, 20, 2), (5, false), "one slot is no range");
-        assert_eq!((cut(6, 20, 4), cut(8, 20, 4), cut(9, 20, 4)), ((9, true), (9, true), (9, true)));
-        assert_eq!((cut(6, 8, 4), cut(10, 11, 1)), ((8, true), (11, false)), "never beyond the given slots");
+        assert_eq!(
+            (cut(6, 20, 4), cut(8, 20, 4), cut(9, 20, 4)),
+            ((9, true), (9, true), (9, true))
+        );
+        assert_eq!(
+            (cut(6, 8, 4), cut(10, 11, 1)),
+            ((8, true), (11, false)),
+            "never beyond the given slots"
+        );
         assert_eq!((cut(10, 20, 3), cut(10, 20, 4)), ((11, false), (20, false)));
         assert_eq!((cut(15, 20, 1), cut(6, 20, 5)), ((20, false), (20, false)));
-        assert_eq!(Slots::default().cut(Index(1), Index(2), 1), (Index(2), false));
+        assert_eq!(
+            Slots::default().cut(Index(1), Index(2), 1),
+            (Index(2), false)
+        );
     }
 
     #[test]
@@ -109,7 +128,13 @@ mod tests {
         let mut slots = Slots::default();
         slots.insert(Index(4), Index(5));
         slots.insert(Index(8), Index(9));
-        assert_eq!((slots.contiguous_end(Index(3)), slots.contiguous_end(Index(2))), (Index(5), Index(2)));
+        assert_eq!(
+            (
+                slots.contiguous_end(Index(3)),
+                slots.contiguous_end(Index(2))
+            ),
+            (Index(5), Index(2))
+        );
         assert_eq!(slots.contiguous_end(Index(4)), Index(5));
         assert_eq!(slots.contiguous_end(Index(5)), Index(5));
         slots.insert(Index(6), Index(6));
@@ -117,7 +142,9 @@ mod tests {
         assert_eq!(slots.ranges(), [(Index(4), Index(9))]);
         slots.drop_upto(Index(6));
         assert_eq!(slots.ranges(), [(Index(7), Index(9))]);
-        assert!(slots.contains(Index(7)) && !slots.contains(Index(6)) && !slots.contains(Index(10)));
+        assert!(
+            slots.contains(Index(7)) && !slots.contains(Index(6)) && !slots.contains(Index(10))
+        );
         slots.insert(Index(3), Index(2));
         assert_eq!(slots.ranges().len(), 1, "an empty range adds nothing");
         slots.drop_upto(Index(9));

@@ -13,7 +13,11 @@ impl MultiPaxos {
     /// slots that others chose as its own. The exception is a valid lease that this member has granted, because new voters may have chosen
     /// the entries without the grantors. The state is then installed, and the promise waits until a proposer requests it. A proposer has
     /// granted no lease.
-    pub(super) fn on_snapshot_received(&mut self, mark: SnapshotMark, effects: &mut Effects<Message>) {
+    pub(super) fn on_snapshot_received(
+        &mut self,
+        mark: SnapshotMark,
+        effects: &mut Effects<Message>,
+    ) {
         if mark.index <= self.commit {
             return;
         }
@@ -24,7 +28,8 @@ impl MultiPaxos {
         }
         self.acceptor.observe(mark.generation);
         let index = mark.index;
-        self.log.compact(self.timers.now, mark.clone(), index, effects);
+        self.log
+            .compact(self.timers.now, mark.clone(), index, effects);
         effects.restore = Some(mark);
         self.watermark.record_write(effects.newest_write(), index);
         self.commit_upto(index, effects);

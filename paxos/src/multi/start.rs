@@ -2,8 +2,8 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Effects, ElectionTimers, Generation, Handover, Index, LogSummary, Membership, MembershipChange, NodeId,
-    Setup, StartError, TrackedLog,
+    Effects, ElectionTimers, Generation, Handover, Index, LogSummary, Membership, MembershipChange,
+    NodeId, Setup, StartError, TrackedLog,
 };
 
 use super::configurations::Configurations;
@@ -23,21 +23,36 @@ pub(super) fn recover(
     setup: Setup<MultiPaxosConfig>,
     summary: &LogSummary,
 ) -> Result<MultiPaxos, StartError> {
-    let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
+    let Setup {
+        node,
+        founders: initial_members,
+        now,
+        seed,
+        timing,
+        flow,
+        options,
+    } = setup;
     timing.check()?;
     flow.check()?;
     let window = options.window_entries_max;
     // The first release accepted any window, and a cluster keeps the window that it was bootstrapped with.
     let is_bootstrapped = summary.hard_state.is_some();
-    let checked = if is_bootstrapped { MultiPaxosConfig::default().window_entries_max } else { window };
+    let checked = if is_bootstrapped {
+        MultiPaxosConfig::default().window_entries_max
+    } else {
+        window
+    };
     options.clone().window_entries_max(checked).check()?;
     let quorums = Quorums::of(options.phase_1_quorum, options.phase_2_quorum)?;
     let acceptor = recover_acceptor(node, summary, QuorumConfig { window, quorums })?;
     let commit = recover_commit(summary);
     let log = TrackedLog::recover(summary.clone(), commit);
-    let configurations =
-        load_configurations(node, &log, commit, &initial_members).map_err(|problem| refuse(node, problem))?;
-    for membership in configurations.in_use().filter(|membership| !membership.voters().is_empty()) {
+    let configurations = load_configurations(node, &log, commit, &initial_members)
+        .map_err(|problem| refuse(node, problem))?;
+    for membership in configurations
+        .in_use()
+        .filter(|membership| !membership.voters().is_empty())
+    {
         quorums.check(membership)?; // a node that waits to be added knows no voters
     }
     let mut engine = MultiPaxos {
@@ -87,7 +102,9 @@ impl MultiPaxos {
     pub(super) fn refresh_membership(&mut self, effects: &mut Effects<Message>) {
         let loaded = load_configurations(self.node, &self.log, self.commit, &self.initial_members);
         let validated = loaded.and_then(|configurations| {
-            self.quorums.check(configurations.newest()).map_err(|error| error.to_string())?;
+            self.quorums
+                .check(configurations.newest())
+                .map_err(|error| error.to_string())?;
             Ok(configurations)
         });
         match validated {

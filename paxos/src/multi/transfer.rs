@@ -20,12 +20,18 @@ impl MultiPaxos {
         effects: &mut Effects<Message>,
     ) {
         let request = TransferRequest::new(proposal, to);
-        let (target, now) = (self.admit_transfer(request), (self.timers.now, &self.timers.timing));
-        self.transfer.on_request(request, self.acceptor.promised(), target, now, effects);
+        let (target, now) = (
+            self.admit_transfer(request),
+            (self.timers.now, &self.timers.timing),
+        );
+        self.transfer
+            .on_request(request, self.acceptor.promised(), target, now, effects);
     }
 
     fn admit_transfer(&self, request: TransferRequest) -> Result<NodeId, Refusal> {
-        let State::Proposing(leading) = &self.state else { return Err(Refusal::NotLeader) };
+        let State::Proposing(leading) = &self.state else {
+            return Err(Refusal::NotLeader);
+        };
         if leading.barrier().is_none() {
             return Err(Refusal::NotYet(RECOVERING));
         }
@@ -39,30 +45,66 @@ impl MultiPaxos {
 
     /// Returns the best transfer target: the voter with the highest match index among those that responded recently.
     pub(super) fn transfer_target(&self) -> Option<NodeId> {
-        let State::Proposing(leading) = &self.state else { return None };
-        let active = leading.peers.iter().filter(|peer| !self.timers.is_long_ago(peer.contact.0));
+        let State::Proposing(leading) = &self.state else {
+            return None;
+        };
+        let active = leading
+            .peers
+            .iter()
+            .filter(|peer| !self.timers.is_long_ago(peer.contact.0));
         let voters = active.filter(|peer| self.configurations.newest().is_voter(peer.id));
-        voters.max_by_key(|peer| (peer.matched(self.commit), u64::MAX - peer.id.0)).map(|peer| peer.id)
+        voters
+            .max_by_key(|peer| (peer.matched(self.commit), u64::MAX - peer.id.0))
+            .map(|peer| peer.id)
     }
 
     /// Sends `TakeOver` once the target has caught up, or ends a failed transfer. Called at the end of a proposer's step.
     pub(super) fn drive_transfer(&mut self, effects: &mut Effects<Message>) {
-        let Self { transfer, configurations, state: State::Proposing(leading), .. } = self else { return };
-        if transfer.has_failed(self.timers.now, |target| configurations.newest().is_voter(target), effects) {
+        let Self {
+            transfer,
+            configurations,
+            state: State::Proposing(leading),
+            ..
+        } = self
+        else {
+            return;
+        };
+        if transfer.has_failed(
+            self.timers.now,
+            |target| configurations.newest().is_voter(target),
+            effects,
+        ) {
             if !configurations.has_vote() {
                 self.step_down(effects);
             }
             return;
         }
-        let holds_all = |target| leading.peer(target).is_some_and(|peer| peer.has_all(leading.next));
+        let holds_all = |target| {
+            leading
+                .peer(target)
+                .is_some_and(|peer| peer.has_all(leading.next))
+        };
         if let Some(target) = transfer.ask(|target| leading.queue.is_empty() && holds_all(target)) {
-            effects.send(target, After::Now, Message { ballot: leading.ballot, body: Body::TakeOver });
+            effects.send(
+                target,
+                After::Now,
+                Message {
+                    ballot: leading.ballot,
+                    body: Body::TakeOver,
+                },
+            );
         }
     }
 
     /// Starts a ballot at the request of the current leader. A late request from an earlier ballot is ignored.
-    pub(super) fn on_take_over(&mut self, from: NodeId, ballot: Generation, effects: &mut Effects<Message>) {
-        let is_following = matches!(&self.state, State::Following(following) if following.leader_active);
+    pub(super) fn on_take_over(
+        &mut self,
+        from: NodeId,
+        ballot: Generation,
+        effects: &mut Effects<Message>,
+    ) {
+        let is_following =
+            matches!(&self.state, State::Following(following) if following.leader_active);
         let is_from_leader = ballot.node == from && ballot == self.acceptor.promised();
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
         if is_following && is_from_leader && self.configurations.has_vote() && !is_disk_hung {

@@ -17,7 +17,11 @@ pub(super) struct Watermark {
 
 impl Watermark {
     pub(super) const fn new(index: Index) -> Self {
-        Self { written: index, durable: index, pending: VecDeque::new() }
+        Self {
+            written: index,
+            durable: index,
+            pending: VecDeque::new(),
+        }
     }
 
     pub(super) const fn written(&self) -> Index {
@@ -57,7 +61,11 @@ impl MultiPaxos {
         let must_sync = written_commit < effective_from && effective_from <= commit;
         let is_due = self.log.is_watermark_due(commit, written_commit);
         if must_sync {
-            self.log.write(self.timers.now, Op::HardState(self.acceptor.encoded_promise()), effects);
+            self.log.write(
+                self.timers.now,
+                Op::HardState(self.acceptor.encoded_promise()),
+                effects,
+            );
         }
         if must_sync || is_due {
             let seq = effects.write(Op::Watermark(commit));

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    Commands, Effects, Entry, EntryKind, Generation, Index, LogSummary, LogTime, Membership, MessageError,
-    Op, ProposalId, SnapshotMark, Wire as _, WriteSeq,
+    Commands, Effects, Entry, EntryKind, Generation, Index, LogSummary, LogTime, Membership,
+    MessageError, Op, ProposalId, SnapshotMark, Wire as _, WriteSeq,
 };
 
 use super::messages::{Message, put_cell};
@@ -37,7 +37,10 @@ impl Cell {
         if ballot_of(&remote) > ballot_of(self) {
             self.accepted = remote.accepted;
         }
-        self.promised = self.promised.max(remote.promised).max(ballot_of(self).unwrap_or_default());
+        self.promised = self
+            .promised
+            .max(remote.promised)
+            .max(ballot_of(self).unwrap_or_default());
         before != (self.promised, ballot_of(self))
     }
 }
@@ -82,17 +85,31 @@ impl Journal {
         let mut cells = BTreeMap::new();
         for entry in entries {
             for record in entry.commands() {
-                let record = record.map_err(|_| MessageError("a record of the journal is damaged"))?;
+                let record =
+                    record.map_err(|_| MessageError("a record of the journal is damaged"))?;
                 let (key, cell) = <(Bytes, Cell)>::take_all(record)?;
                 cells.insert(key, cell);
             }
         }
         let (next, compacted) = (summary.last().next(), summary.compacted);
-        Ok((Self { next, compacted, compaction: None, since_bytes: 0 }, cells))
+        Ok((
+            Self {
+                next,
+                compacted,
+                compaction: None,
+                since_bytes: 0,
+            },
+            cells,
+        ))
     }
 
     /// Appends the current state of a cell.
-    pub(super) fn write(&mut self, key: &Bytes, cell: &Cell, effects: &mut Effects<Message>) -> WriteSeq {
+    pub(super) fn write(
+        &mut self,
+        key: &Bytes,
+        cell: &Cell,
+        effects: &mut Effects<Message>,
+    ) -> WriteSeq {
         let mut entry = encode(key, cell);
         (entry.index, entry.generation) = (self.next, JOURNAL_GENERATION);
         self.next = self.next.next();
@@ -109,28 +126,47 @@ impl Journal {
     ) {
         let last = self.next.prev();
         let is_long = last.since(self.compacted) > 2 * cells.len() as u64 + JOURNAL_SLACK_ENTRIES;
-        let begun = is_long.then_some(Compaction { upto: last, next: Bytes::new() });
+        let begun = is_long.then_some(Compaction {
+            upto: last,
+            next: Bytes::new(),
+        });
         let bytes_max =
             std::mem::take(&mut self.since_bytes).clamp(COMPACTION_BYTES_MIN, COMPACTION_BYTES_MAX);
-        let Some(Compaction { upto, next }) = self.compaction.take().or(begun) else { return };
+        let Some(Compaction { upto, next }) = self.compaction.take().or(begun) else {
+            return;
+        };
         for (key, cell) in cells.range(next..) {
             if self.since_bytes >= bytes_max {
                 self.since_bytes = 0;
-                self.compaction = Some(Compaction { upto, next: key.clone() });
+                self.compaction = Some(Compaction {
+                    upto,
+                    next: key.clone(),
+                });
                 return;
             }
             self.write(key, cell, effects);
         }
         self.compacted = upto;
         self.write_membership(membership, effects);
-        effects.write(Op::Compact { upto, generation: JOURNAL_GENERATION });
+        effects.write(Op::Compact {
+            upto,
+            generation: JOURNAL_GENERATION,
+        });
     }
 
     /// Persists the membership, with its store ids, as a snapshot mark.
     pub(super) fn write_membership(&self, membership: &Membership, effects: &mut Effects<Message>) {
         let index = self.compacted;
-        let generation = if index == Index::ZERO { Generation::ZERO } else { JOURNAL_GENERATION };
-        effects.write(Op::SnapshotMark(SnapshotMark { index, generation, membership: membership.clone() }));
+        let generation = if index == Index::ZERO {
+            Generation::ZERO
+        } else {
+            JOURNAL_GENERATION
+        };
+        effects.write(Op::SnapshotMark(SnapshotMark {
+            index,
+            generation,
+            membership: membership.clone(),
+        }));
     }
 }
 
@@ -139,6 +175,15 @@ fn encode(key: &Bytes, cell: &Cell) -> Entry {
     put_cell(&mut record, key, cell);
     let mut body = BytesMut::new();
     let pushed = Commands::push(&mut body, &record);
-    debug_assert!(pushed.is_ok(), "keys and values are far below the limit of a record");
-    Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, body.freeze())
+    debug_assert!(
+        pushed.is_ok(),
+        "keys and values are far below the limit of a record"
+    );
+    Entry::new(
+        EntryKind::Commands,
+        1,
+        ProposalId::default(),
+        LogTime::ZERO,
+        body.freeze(),
+    )
 }

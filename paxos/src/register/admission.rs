@@ -72,7 +72,15 @@ impl Admission {
             },
         };
         let (refused, warnings) = (BTreeMap::new(), Vec::new());
-        Ok(Self { store, stage, rejoin_number, retry_at: now, warn_at, refused, warnings })
+        Ok(Self {
+            store,
+            stage,
+            rejoin_number,
+            retry_at: now,
+            warn_at,
+            refused,
+            warnings,
+        })
     }
 
     /// Returns true if this member responds to phase 1 and phase 2 requests.
@@ -86,7 +94,11 @@ impl Admission {
     }
 
     pub(super) const fn deadline(&self) -> Time {
-        if self.can_vote() { Time::MAX } else { self.retry_at }
+        if self.can_vote() {
+            Time::MAX
+        } else {
+            self.retry_at
+        }
     }
 
     /// Returns the hard state: the stage and the rejoin number.
@@ -107,7 +119,13 @@ impl Registers {
     /// Returns the reason why this member cannot vote, with the remedy, or `None` if the member can vote.
     pub fn non_voting_reason(&self) -> Option<String> {
         let (node, own_store) = (self.node, self.admission.store);
-        let missing = || self.missing_members().iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        let missing = || {
+            self.missing_members()
+                .iter()
+                .map(NodeId::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
         match &self.admission.stage {
             Stage::Member => None,
             Stage::Discovering(_) | Stage::Confirming(_) => Some(format!(
@@ -133,14 +151,23 @@ impl Registers {
         let has_responded = |member: &NodeId| match &self.admission.stage {
             Stage::Discovering(discovered) => discovered.contains_key(member),
             Stage::Confirming(known_by) => known_by.contains(member),
-            Stage::Rejoining(transfers) => transfers.get(member).is_some_and(TransferProgress::is_done),
+            Stage::Rejoining(transfers) => {
+                transfers.get(member).is_some_and(TransferProgress::is_done)
+            }
             Stage::Member | Stage::Replaced(_) => true,
         };
-        self.others().filter(|member| !has_responded(member)).collect()
+        self.others()
+            .filter(|member| !has_responded(member))
+            .collect()
     }
 
     /// Returns true unless a disk other than `store` is recorded for member `from`. A rejected disk is sent the recorded store id.
-    pub(super) fn admits(&mut self, from: NodeId, store: StoreId, effects: &mut Effects<Message>) -> bool {
+    pub(super) fn admits(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        effects: &mut Effects<Message>,
+    ) -> bool {
         if mutated("paxos/register-any-disk-is-believed") {
             return true;
         }
@@ -163,7 +190,9 @@ impl Registers {
             return;
         }
         self.admission.retry_at = self.now + self.timeouts.retry_after;
-        self.missing_members().into_iter().for_each(|member| self.send_admission_request(member, effects));
+        self.missing_members()
+            .into_iter()
+            .for_each(|member| self.send_admission_request(member, effects));
         if self.admission.warn_at <= self.now {
             self.admission.warn_at = Time::MAX;
             self.admission.warnings.extend(self.non_voting_reason());
@@ -172,7 +201,9 @@ impl Registers {
 
     pub(super) fn send_admission_request(&self, member: NodeId, effects: &mut Effects<Message>) {
         let (key, body) = match &self.admission.stage {
-            Stage::Rejoining(transfers) => (TransferProgress::next(transfers.get(&member)), Body::Return),
+            Stage::Rejoining(transfers) => {
+                (TransferProgress::next(transfers.get(&member)), Body::Return)
+            }
             _ => (Bytes::new(), Body::Introduce),
         };
         // The rejoin stage must be durable first. Otherwise the others could record this disk, and it would bootstrap again after a crash.
@@ -182,7 +213,11 @@ impl Registers {
     /// Sends an admission message once all earlier writes are durable.
     fn send(&self, to: NodeId, key: Bytes, body: Body, effects: &mut Effects<Message>) {
         let ballot = Generation::new(self.admission.rejoin_number, self.node);
-        effects.send(to, After::Durable(effects.newest_write()), Message { key, ballot, body });
+        effects.send(
+            to,
+            After::Durable(effects.newest_write()),
+            Message { key, ballot, body },
+        );
     }
 
     /// Responds to disk `asked` with the store id that is recorded for member `to`.
@@ -207,9 +242,10 @@ impl Registers {
                 return false;
             }
             if matches!(self.admission.stage, Stage::Rejoining(_)) {
-                self.admission
-                    .warnings
-                    .push(format!("node {} has restored its registers and can vote again", self.node));
+                self.admission.warnings.push(format!(
+                    "node {} has restored its registers and can vote again",
+                    self.node
+                ));
             }
             (self.admission.stage, self.admission.retry_at) = (next, self.now);
             self.write_members(effects);
@@ -223,15 +259,24 @@ impl Registers {
     /// Records this disk and the reported store ids of the other members. Returns `false` if the membership rejects a store id.
     fn record_stores(&mut self) -> bool {
         let stores: Vec<(NodeId, StoreId)> = match &self.admission.stage {
-            Stage::Discovering(discovered) => {
-                discovered.iter().map(|(node, store)| (*node, *store)).collect()
-            }
-            Stage::Rejoining(transfers) => transfers.values().flat_map(TransferProgress::stores).collect(),
+            Stage::Discovering(discovered) => discovered
+                .iter()
+                .map(|(node, store)| (*node, *store))
+                .collect(),
+            Stage::Rejoining(transfers) => transfers
+                .values()
+                .flat_map(TransferProgress::stores)
+                .collect(),
             Stage::Confirming(_) | Stage::Member | Stage::Replaced(_) => Vec::new(),
         };
         let mut members = self.membership.clone();
-        for (node, store) in stores.into_iter().chain([(self.node, self.admission.store)]) {
-            let Ok(known) = members.with_store(node, store) else { return false };
+        for (node, store) in stores
+            .into_iter()
+            .chain([(self.node, self.admission.store)])
+        {
+            let Ok(known) = members.with_store(node, store) else {
+                return false;
+            };
             members = known;
         }
         self.membership = members;

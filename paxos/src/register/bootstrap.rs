@@ -15,12 +15,19 @@ use super::{Message, Registers};
 
 impl Registers {
     /// Handles a disk's request for the store id that is recorded for its node.
-    pub(super) fn on_introduce(&mut self, from: NodeId, store: StoreId, effects: &mut Effects<Message>) {
+    pub(super) fn on_introduce(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        effects: &mut Effects<Message>,
+    ) {
         if self.admission.knows_others() {
             return self.send_known(from, store, effects);
         }
         if let Stage::Discovering(discovered) = &mut self.admission.stage
-            && discovered.get(&from).is_some_and(|discovered| *discovered != store)
+            && discovered
+                .get(&from)
+                .is_some_and(|discovered| *discovered != store)
         {
             discovered.remove(&from); // the member's new disk has to respond again
         }
@@ -28,7 +35,12 @@ impl Registers {
     }
 
     /// Handles a response from a member that has recorded no other disk for this node.
-    pub(super) fn on_discovered(&mut self, from: NodeId, store: StoreId, effects: &mut Effects<Message>) {
+    pub(super) fn on_discovered(
+        &mut self,
+        from: NodeId,
+        store: StoreId,
+        effects: &mut Effects<Message>,
+    ) {
         if let Stage::Discovering(discovered) = &mut self.admission.stage {
             discovered.insert(from, store);
             self.advance_stage(effects);
@@ -45,8 +57,10 @@ impl Registers {
         effects: &mut Effects<Message>,
     ) {
         let is_own_store = known == self.admission.store || known == StoreId::default();
-        let (is_newer_rejoin, is_current_or_newer) =
-            (number > self.admission.rejoin_number, number >= self.admission.rejoin_number);
+        let (is_newer_rejoin, is_current_or_newer) = (
+            number > self.admission.rejoin_number,
+            number >= self.admission.rejoin_number,
+        );
         match &mut self.admission.stage {
             Stage::Discovering(_) if is_own_store => self.on_discovered(from, store, effects),
             Stage::Confirming(known_by) if is_own_store => {

@@ -32,8 +32,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    After, Effects, Entry, Generation, LogSummary, Membership, MessageError, NodeId, Prng, StoreId, Time,
-    WriteSeq,
+    After, Effects, Entry, Generation, LogSummary, Membership, MessageError, NodeId, Prng, StoreId,
+    Time, WriteSeq,
 };
 
 pub use acceptor::{Accepted, Cell};
@@ -104,7 +104,15 @@ pub struct Registers {
 /// Hashes the protocol state for model checking, without times, random numbers and the journal position.
 impl Hash for Registers {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        let Self { node, membership, cells, unsynced, tasks, outcomes, .. } = self;
+        let Self {
+            node,
+            membership,
+            cells,
+            unsynced,
+            tasks,
+            outcomes,
+            ..
+        } = self;
         (node, membership, cells, tasks, outcomes).hash(state);
         unsynced.keys().for_each(|key| key.hash(state));
     }
@@ -122,7 +130,10 @@ pub struct Timeouts {
 
 impl Default for Timeouts {
     fn default() -> Self {
-        Self { retry_after: Duration::from_millis(100), deadline: Duration::from_secs(5) }
+        Self {
+            retry_after: Duration::from_millis(100),
+            deadline: Duration::from_secs(5),
+        }
     }
 }
 
@@ -143,7 +154,12 @@ impl Registers {
         if let Some(mark) = &summary.snapshot {
             membership = membership.with_member_info_of(&mark.membership);
         }
-        let admission = Admission::of(store, summary.hard_state.as_ref(), now, now + timeouts.deadline)?;
+        let admission = Admission::of(
+            store,
+            summary.hard_state.as_ref(),
+            now,
+            now + timeouts.deadline,
+        )?;
         let mut prng = Prng::of(seed, node);
         let last_read_id = prng.roll();
         Ok(Self {
@@ -164,7 +180,13 @@ impl Registers {
     }
 
     /// Submits a request. Requests for the same key are executed in order, one at a time.
-    pub fn request(&mut self, now: Time, key: Bytes, request: Request, effects: &mut Effects<Message>) {
+    pub fn request(
+        &mut self,
+        now: Time,
+        key: Bytes,
+        request: Request,
+        effects: &mut Effects<Message>,
+    ) {
         self.now = self.now.max(now);
         self.enqueue(&key, request);
         self.proceed(&key, effects);
@@ -192,7 +214,11 @@ impl Registers {
             Body::KnownBy { asked, known } if asked == own_store => {
                 self.on_known_by(from, store, known, number, effects);
             }
-            Body::Supply { asked, keepers, cells } if asked == own_store => {
+            Body::Supply {
+                asked,
+                keepers,
+                cells,
+            } if asked == own_store => {
                 self.on_state_transfer(from, number, key, keepers, cells, effects);
             }
             Body::New { .. } | Body::KnownBy { .. } | Body::Supply { .. } => {}
@@ -205,8 +231,19 @@ impl Registers {
             Body::Look => {
                 let accepted = self.cells.get(&key).and_then(|cell| cell.accepted.clone());
                 // A state that is not durable may be lost, so the reader must not count it as chosen.
-                let after = self.unsynced.get(&key).map_or(After::Now, |seq| After::Durable(*seq));
-                effects.send(from, after, Message { key, ballot, body: Body::Seen(accepted) });
+                let after = self
+                    .unsynced
+                    .get(&key)
+                    .map_or(After::Now, |seq| After::Durable(*seq));
+                effects.send(
+                    from,
+                    after,
+                    Message {
+                        key,
+                        ballot,
+                        body: Body::Seen(accepted),
+                    },
+                );
             }
             Body::Seen(accepted) => self.on_read_response(from, &key, ballot, accepted, effects),
         }
@@ -227,7 +264,10 @@ impl Registers {
     pub fn tick(&mut self, now: Time, effects: &mut Effects<Message>) {
         self.now = self.now.max(now);
         self.retry_admission(effects);
-        let due = self.tasks.iter().filter(|(_, task)| task.deadline() <= self.now);
+        let due = self
+            .tasks
+            .iter()
+            .filter(|(_, task)| task.deadline() <= self.now);
         let keys: Vec<Bytes> = due.map(|(key, _)| key.clone()).collect();
         for key in keys {
             self.expire(&key);
@@ -237,16 +277,22 @@ impl Registers {
 
     /// Returns the time at which to call [`tick`](Self::tick) next.
     pub fn deadline(&self) -> Time {
-        let of_tasks = self.tasks.values().map(Task::deadline).min().unwrap_or(Time::MAX);
+        let of_tasks = self
+            .tasks
+            .values()
+            .map(Task::deadline)
+            .min()
+            .unwrap_or(Time::MAX);
         of_tasks.min(self.admission.deadline())
     }
 
     /// Returns true if a message that was held back until its write was durable may still be sent.
     pub fn still_true(&self, message: &Message) -> bool {
         match &message.body {
-            Body::Prepare | Body::Promise(_) | Body::Accept(_) | Body::Accepted => {
-                self.cells.get(&message.key).is_some_and(|cell| cell.promised == message.ballot)
-            }
+            Body::Prepare | Body::Promise(_) | Body::Accept(_) | Body::Accepted => self
+                .cells
+                .get(&message.key)
+                .is_some_and(|cell| cell.promised == message.ballot),
             _ => true,
         }
     }
@@ -263,11 +309,19 @@ impl Registers {
 
     /// Returns this member's promised ballot and last accepted state for `key`.
     pub fn cell(&self, key: &[u8]) -> Option<(Generation, Option<&Accepted>)> {
-        self.cells.get(key).map(|cell| (cell.promised, cell.accepted.as_ref()))
+        self.cells
+            .get(key)
+            .map(|cell| (cell.promised, cell.accepted.as_ref()))
     }
 
     /// Handles a phase 1 request (Lamport 2001, section 2.2).
-    fn on_prepare(&mut self, from: NodeId, key: Bytes, ballot: Generation, effects: &mut Effects<Message>) {
+    fn on_prepare(
+        &mut self,
+        from: NodeId,
+        key: Bytes,
+        ballot: Generation,
+        effects: &mut Effects<Message>,
+    ) {
         if ballot.node != from {
             return;
         }
@@ -275,7 +329,15 @@ impl Registers {
             return self.nack(from, key, ballot, effects);
         };
         let accepted = self.cells.get(&key).and_then(|cell| cell.accepted.clone());
-        effects.send(from, after, Message { key, ballot, body: Body::Promise(accepted) });
+        effects.send(
+            from,
+            after,
+            Message {
+                key,
+                ballot,
+                body: Body::Promise(accepted),
+            },
+        );
     }
 
     /// Handles a phase 2 request. Accepting a state also promises its ballot (frankenpaxos' CASPaxos omitted that).
@@ -290,7 +352,11 @@ impl Registers {
         if ballot.node != from {
             return;
         }
-        if self.cells.get(&key).is_some_and(|cell| cell.promised > ballot) {
+        if self
+            .cells
+            .get(&key)
+            .is_some_and(|cell| cell.promised > ballot)
+        {
             return self.nack(from, key, ballot, effects);
         }
         let accepted = self.cells.get(&key).and_then(|cell| cell.accepted.as_ref());
@@ -299,17 +365,41 @@ impl Registers {
         } else {
             After::Durable(self.accept(&key, ballot, state, effects))
         };
-        effects.send(from, after, Message { key, ballot, body: Body::Accepted });
+        effects.send(
+            from,
+            after,
+            Message {
+                key,
+                ballot,
+                body: Body::Accepted,
+            },
+        );
     }
 
     fn nack(&self, to: NodeId, key: Bytes, ballot: Generation, effects: &mut Effects<Message>) {
-        let promised = self.cells.get(&key).map_or(Generation::ZERO, |cell| cell.promised);
-        effects.send(to, After::Now, Message { key, ballot, body: Body::Nack(promised) });
+        let promised = self
+            .cells
+            .get(&key)
+            .map_or(Generation::ZERO, |cell| cell.promised);
+        effects.send(
+            to,
+            After::Now,
+            Message {
+                key,
+                ballot,
+                body: Body::Nack(promised),
+            },
+        );
     }
 
     /// Promises `ballot` for `key`, and ends this member's own attempt at a lower ballot. Returns the condition for sending the promise, or
     /// `None` if a higher ballot is already promised.
-    fn promise(&mut self, key: &Bytes, ballot: Generation, effects: &mut Effects<Message>) -> Option<After> {
+    fn promise(
+        &mut self,
+        key: &Bytes,
+        ballot: Generation,
+        effects: &mut Effects<Message>,
+    ) -> Option<After> {
         let cell = self.cells.entry(key.clone()).or_default();
         if ballot < cell.promised {
             return None;
@@ -320,7 +410,11 @@ impl Registers {
             self.unsynced.insert(key.clone(), seq);
             self.on_promise_raised(key, before, ballot);
         }
-        Some(self.unsynced.get(key).map_or(After::Now, |seq| After::Durable(*seq)))
+        Some(
+            self.unsynced
+                .get(key)
+                .map_or(After::Now, |seq| After::Durable(*seq)),
+        )
     }
 
     /// Accepts a state at a ballot that is not below the promise.
@@ -332,7 +426,10 @@ impl Registers {
         effects: &mut Effects<Message>,
     ) -> WriteSeq {
         let cell = self.cells.entry(key.clone()).or_default();
-        assert!(ballot >= cell.promised, "nothing is accepted below the promise");
+        assert!(
+            ballot >= cell.promised,
+            "nothing is accepted below the promise"
+        );
         let higher = cell.accepted.as_ref().is_none_or(|old| old.ballot < ballot);
         assert!(higher, "the accepted ballot only grows");
         let before = std::mem::replace(&mut cell.promised, ballot);
@@ -346,6 +443,10 @@ impl Registers {
     }
 
     fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.membership.voters().iter().copied().filter(|member| *member != self.node)
+        self.membership
+            .voters()
+            .iter()
+            .copied()
+            .filter(|member| *member != self.node)
     }
 }

@@ -45,18 +45,36 @@ enum Stage {
     Idle,
     /// A quorum read without a ballot, which succeeds if a quorum reports the same accepted ballot. Holds the id of the read, the members
     /// that have responded, and the state that they reported.
-    Reading { read_id: u64, responders: Vec<NodeId>, seen: Option<Accepted> },
+    Reading {
+        read_id: u64,
+        responders: Vec<NodeId>,
+        seen: Option<Accepted>,
+    },
     /// Phase 1. Holds the members that have promised, and the reported state with the highest ballot. This member's own promise counts once
     /// it is durable.
-    Preparing { ballot: Generation, promised: Vec<NodeId>, highest: Option<Accepted> },
+    Preparing {
+        ballot: Generation,
+        promised: Vec<NodeId>,
+        highest: Option<Accepted>,
+    },
     /// Phase 2. Holds the members that have accepted. This member's own acceptance counts once it is durable.
-    Accepting { ballot: Generation, accepted: Vec<NodeId>, writing: Option<WriteSeq>, answer: Answer },
+    Accepting {
+        ballot: Generation,
+        accepted: Vec<NodeId>,
+        writing: Option<WriteSeq>,
+        answer: Answer,
+    },
 }
 
 impl Task {
     /// Returns the time of the next retransmission, attempt or request timeout.
     pub(super) fn deadline(&self) -> Time {
-        self.requests.iter().map(|request| request.expires).min().unwrap_or(Time::MAX).min(self.due)
+        self.requests
+            .iter()
+            .map(|request| request.expires)
+            .min()
+            .unwrap_or(Time::MAX)
+            .min(self.due)
     }
 
     /// Returns the ballot of the attempt in progress.
@@ -71,16 +89,37 @@ impl Task {
 /// Hashes the task without times, and independently of the order of responses.
 impl Hash for Task {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        for QueuedRequest { id, change_id, again, change, proposed, .. } in &self.requests {
+        for QueuedRequest {
+            id,
+            change_id,
+            again,
+            change,
+            proposed,
+            ..
+        } in &self.requests
+        {
             (id, change_id, again, change, proposed).hash(state);
         }
         self.round_seen.hash(state);
         let set = |nodes: &[NodeId]| nodes.iter().copied().collect::<BTreeSet<_>>();
         match &self.stage {
             Stage::Idle => 0.hash(state),
-            Stage::Reading { read_id, responders, seen } => (1, read_id, set(responders), seen).hash(state),
-            Stage::Preparing { ballot, promised, highest } => (2, ballot, set(promised), highest).hash(state),
-            Stage::Accepting { ballot, accepted, writing, answer } => {
+            Stage::Reading {
+                read_id,
+                responders,
+                seen,
+            } => (1, read_id, set(responders), seen).hash(state),
+            Stage::Preparing {
+                ballot,
+                promised,
+                highest,
+            } => (2, ballot, set(promised), highest).hash(state),
+            Stage::Accepting {
+                ballot,
+                accepted,
+                writing,
+                answer,
+            } => {
                 (3, ballot, set(accepted), writing.is_some(), answer).hash(state);
             }
         }
@@ -89,7 +128,12 @@ impl Hash for Task {
 
 impl Registers {
     pub(super) fn enqueue(&mut self, key: &Bytes, request: Request) {
-        let Request { request: id, id: change_id, again, change } = request;
+        let Request {
+            request: id,
+            id: change_id,
+            again,
+            change,
+        } = request;
         let expires = self.now + self.timeouts.deadline;
         let (requests, due) = (Vec::new(), self.now);
         let idle = Task {
@@ -101,12 +145,21 @@ impl Registers {
             is_preempted: false,
         };
         let task = self.tasks.entry(key.clone()).or_insert(idle);
-        task.requests.push(QueuedRequest { id, change_id, again, change, proposed: false, expires });
+        task.requests.push(QueuedRequest {
+            id,
+            change_id,
+            again,
+            change,
+            proposed: false,
+            expires,
+        });
     }
 
     /// Starts an attempt for the first request, if the task is idle and its backoff has expired.
     pub(super) fn proceed(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
-        let Some(task) = self.tasks.get_mut(key) else { return };
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
         if !matches!(task.stage, Stage::Idle) || task.due > self.now {
             return;
         }
@@ -143,13 +196,25 @@ impl Registers {
         let read_id = self.last_read_id;
         let unsynced = self.unsynced.contains_key(key);
         let seen = self.cells.get(key).and_then(|cell| cell.accepted.clone());
-        let Some(task) = self.tasks.get_mut(key) else { return };
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
         task.due = self.now + self.timeouts.retry_after;
         if unsynced {
             return self.prepare(key, effects);
         }
-        task.stage = Stage::Reading { read_id, responders: vec![self.node], seen };
-        self.send_to_others(key, Generation::new(read_id, self.node), &Body::Look, After::Now, effects);
+        task.stage = Stage::Reading {
+            read_id,
+            responders: vec![self.node],
+            seen,
+        };
+        self.send_to_others(
+            key,
+            Generation::new(read_id, self.node),
+            &Body::Look,
+            After::Now,
+            effects,
+        );
         self.count_read_responses(key, effects);
     }
 
@@ -161,13 +226,23 @@ impl Registers {
         accepted: Option<Accepted>,
         effects: &mut Effects<Message>,
     ) {
-        let Some(task) = self.tasks.get_mut(key) else { return };
-        let Stage::Reading { read_id, responders, seen } = &mut task.stage else { return };
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
+        let Stage::Reading {
+            read_id,
+            responders,
+            seen,
+        } = &mut task.stage
+        else {
+            return;
+        };
         if response_ballot.round != *read_id || responders.contains(&from) {
             return;
         }
         responders.push(from);
-        let ballot = |accepted: &Option<Accepted>| accepted.as_ref().map(|accepted| accepted.ballot);
+        let ballot =
+            |accepted: &Option<Accepted>| accepted.as_ref().map(|accepted| accepted.ballot);
         if ballot(seen) == ballot(&accepted) {
             self.count_read_responses(key, effects);
         } else {
@@ -176,13 +251,26 @@ impl Registers {
     }
 
     fn count_read_responses(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
-        let Some(task) = self.tasks.get_mut(key) else { return };
-        let Stage::Reading { responders, seen, .. } = &task.stage else { return };
-        let mut is_known = self.membership.quorum_holds(|voter| responders.contains(&voter));
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
+        let Stage::Reading {
+            responders, seen, ..
+        } = &task.stage
+        else {
+            return;
+        };
+        let mut is_known = self
+            .membership
+            .quorum_holds(|voter| responders.contains(&voter));
         is_known |= mutated("paxos/register-read-from-one");
         if is_known {
             let state = seen.clone().map(|seen| seen.state).unwrap_or_default();
-            let answer = Answer { changed: false, version: state.version, value: state.value };
+            let answer = Answer {
+                changed: false,
+                version: state.version,
+                value: state.value,
+            };
             self.complete_first(key, answer, effects);
         }
     }
@@ -191,16 +279,26 @@ impl Registers {
     /// ballot is started twice (phxpaxos #145).
     fn prepare(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let promised = self.cells.get(key).map_or(0, |cell| cell.promised.round);
-        let Some(task) = self.tasks.get_mut(key) else { return };
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
         task.due = self.now + self.timeouts.retry_after;
         task.stage = Stage::Idle;
-        let Some(round) = task.round_seen.max(promised).checked_add(1) else { return };
+        let Some(round) = task.round_seen.max(promised).checked_add(1) else {
+            return;
+        };
         let ballot = Generation::new(round, self.node);
-        let Some(after) = self.promise(key, ballot, effects) else { return };
+        let Some(after) = self.promise(key, ballot, effects) else {
+            return;
+        };
         let highest = self.cells.get(key).and_then(|cell| cell.accepted.clone());
         if let Some(task) = self.tasks.get_mut(key) {
             task.ballot_started_at = Some(self.now);
-            task.stage = Stage::Preparing { ballot, promised: Vec::new(), highest };
+            task.stage = Stage::Preparing {
+                ballot,
+                promised: Vec::new(),
+                highest,
+            };
         }
         self.send_to_others(key, ballot, &Body::Prepare, after, effects);
     }
@@ -213,13 +311,23 @@ impl Registers {
         remote: Option<Accepted>,
         effects: &mut Effects<Message>,
     ) {
-        let Some(task) = self.tasks.get_mut(key) else { return };
-        let Stage::Preparing { ballot, promised, highest } = &mut task.stage else { return };
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
+        let Stage::Preparing {
+            ballot,
+            promised,
+            highest,
+        } = &mut task.stage
+        else {
+            return;
+        };
         if response_ballot != *ballot || promised.contains(&from) {
             return;
         }
         promised.push(from);
-        let ballot_of = |accepted: &Option<Accepted>| accepted.as_ref().map(|accepted| accepted.ballot);
+        let ballot_of =
+            |accepted: &Option<Accepted>| accepted.as_ref().map(|accepted| accepted.ballot);
         if ballot_of(&remote) > ballot_of(highest) {
             *highest = remote;
         }
@@ -232,13 +340,35 @@ impl Registers {
     fn count_promises(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let is_own_durable = !self.unsynced.contains_key(key);
         let (node, retry_at) = (self.node, self.now + self.timeouts.retry_after);
-        let Some(task) = self.tasks.get_mut(key) else { return };
-        let Stage::Preparing { ballot, promised, highest } = &task.stage else { return };
-        let holds = |voter| if voter == node { is_own_durable } else { promised.contains(&voter) };
-        let Some(request) = task.requests.first_mut().filter(|_| self.membership.quorum_holds(holds)) else {
+        let Some(task) = self.tasks.get_mut(key) else {
             return;
         };
-        let state = highest.clone().map(|highest| highest.state).unwrap_or_default();
+        let Stage::Preparing {
+            ballot,
+            promised,
+            highest,
+        } = &task.stage
+        else {
+            return;
+        };
+        let holds = |voter| {
+            if voter == node {
+                is_own_durable
+            } else {
+                promised.contains(&voter)
+            }
+        };
+        let Some(request) = task
+            .requests
+            .first_mut()
+            .filter(|_| self.membership.quorum_holds(holds))
+        else {
+            return;
+        };
+        let state = highest
+            .clone()
+            .map(|highest| highest.state)
+            .unwrap_or_default();
         let ballot = *ballot;
         let applied = state.apply(&request.change, request.change_id, request.again, node);
         let Ok((state, answer)) = applied else {
@@ -253,7 +383,12 @@ impl Registers {
         task.due = retry_at;
         let seq = self.accept(key, ballot, state.clone(), effects);
         if let Some(task) = self.tasks.get_mut(key) {
-            task.stage = Stage::Accepting { ballot, accepted: Vec::new(), writing: Some(seq), answer };
+            task.stage = Stage::Accepting {
+                ballot,
+                accepted: Vec::new(),
+                writing: Some(seq),
+                answer,
+            };
         }
         let mut after = After::Durable(seq);
         if mutated("paxos/register-proposed-before-accepted") {
@@ -269,8 +404,15 @@ impl Registers {
         response_ballot: Generation,
         effects: &mut Effects<Message>,
     ) {
-        let Some(task) = self.tasks.get_mut(key) else { return };
-        let Stage::Accepting { ballot, accepted, .. } = &mut task.stage else { return };
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
+        let Stage::Accepting {
+            ballot, accepted, ..
+        } = &mut task.stage
+        else {
+            return;
+        };
         if response_ballot == *ballot && !accepted.contains(&from) {
             accepted.push(from);
             self.count_acceptances(key, effects);
@@ -278,11 +420,20 @@ impl Registers {
     }
 
     /// Counts this member's own promise and acceptance for `key`, once the writes up to `seq` are durable.
-    pub(super) fn on_own_durable(&mut self, key: &Bytes, seq: WriteSeq, effects: &mut Effects<Message>) {
+    pub(super) fn on_own_durable(
+        &mut self,
+        key: &Bytes,
+        seq: WriteSeq,
+        effects: &mut Effects<Message>,
+    ) {
         self.count_promises(key, effects);
         let node = self.node;
-        let Some(task) = self.tasks.get_mut(key) else { return };
-        if let Stage::Accepting { accepted, writing, .. } = &mut task.stage
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
+        if let Stage::Accepting {
+            accepted, writing, ..
+        } = &mut task.stage
             && writing.is_some_and(|writing| writing <= seq)
         {
             *writing = None;
@@ -292,9 +443,19 @@ impl Registers {
     }
 
     fn count_acceptances(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
-        let Some(task) = self.tasks.get(key) else { return };
-        let Stage::Accepting { accepted, answer, .. } = &task.stage else { return };
-        if self.membership.quorum_holds(|voter| accepted.contains(&voter)) {
+        let Some(task) = self.tasks.get(key) else {
+            return;
+        };
+        let Stage::Accepting {
+            accepted, answer, ..
+        } = &task.stage
+        else {
+            return;
+        };
+        if self
+            .membership
+            .quorum_holds(|voter| accepted.contains(&voter))
+        {
             let answer = answer.clone();
             self.complete_first(key, answer, effects);
         }
@@ -306,11 +467,19 @@ impl Registers {
     }
 
     /// Finishes the first request with the given outcome, and starts the next request.
-    fn finish_first(&mut self, key: &Bytes, outcome: RequestOutcome, effects: &mut Effects<Message>) {
-        let Some(task) = self.tasks.get_mut(key) else { return };
+    fn finish_first(
+        &mut self,
+        key: &Bytes,
+        outcome: RequestOutcome,
+        effects: &mut Effects<Message>,
+    ) {
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
         (task.stage, task.due, task.is_preempted) = (Stage::Idle, self.now, false);
         if let Some(ballot_started_at) = task.ballot_started_at.take() {
-            self.backoff.record_success(self.now.since(ballot_started_at));
+            self.backoff
+                .record_success(self.now.since(ballot_started_at));
         }
         if !task.requests.is_empty() {
             let request = task.requests.remove(0);
@@ -319,7 +488,12 @@ impl Registers {
         self.proceed(key, effects);
     }
 
-    pub(super) fn on_nack(&mut self, key: &Bytes, response_ballot: Generation, promised: Generation) {
+    pub(super) fn on_nack(
+        &mut self,
+        key: &Bytes,
+        response_ballot: Generation,
+        promised: Generation,
+    ) {
         if let Some(task) = self.tasks.get_mut(key) {
             task.round_seen = task.round_seen.max(promised.round);
             if task.ballot() == Some(response_ballot) && promised > response_ballot {
@@ -330,8 +504,15 @@ impl Registers {
 
     /// Handles a raised promise. This member's own attempt at a lower ballot ends. If this member is backing off and yet another member
     /// has started a ballot, the backoff restarts.
-    pub(super) fn on_promise_raised(&mut self, key: &Bytes, before: Generation, ballot: Generation) {
-        let Some(task) = self.tasks.get(key) else { return };
+    pub(super) fn on_promise_raised(
+        &mut self,
+        key: &Bytes,
+        before: Generation,
+        ballot: Generation,
+    ) {
+        let Some(task) = self.tasks.get(key) else {
+            return;
+        };
         let is_backing_off = matches!(task.stage, Stage::Idle) && task.is_preempted;
         let is_overtaken = is_backing_off && ![before.node, self.node].contains(&ballot.node);
         if is_overtaken || task.ballot().is_some_and(|own_ballot| own_ballot < ballot) {
@@ -341,29 +522,44 @@ impl Registers {
 
     /// Ends the attempt, and backs off in favour of `member`.
     fn back_off_for(&mut self, member: NodeId, key: &Bytes) {
-        let Some(task) = self.tasks.get_mut(key) else { return };
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
         (task.stage, task.is_preempted) = (Stage::Idle, true);
         self.backoff.record_latency(
             task.ballot_started_at
                 .take()
-                .map_or(Duration::ZERO, |ballot_started_at| self.now.since(ballot_started_at)),
+                .map_or(Duration::ZERO, |ballot_started_at| {
+                    self.now.since(ballot_started_at)
+                }),
         );
-        task.due = self.now + self.backoff.wait(&self.membership, member, self.node, &mut self.prng);
+        task.due = self.now
+            + self
+                .backoff
+                .wait(&self.membership, member, self.node, &mut self.prng);
     }
 
     /// Finishes the requests that have timed out.
     pub(super) fn expire(&mut self, key: &Bytes) {
         let now = self.now;
-        let Some(task) = self.tasks.get_mut(key) else { return };
+        let Some(task) = self.tasks.get_mut(key) else {
+            return;
+        };
         let first_id = task.requests.first().map(|first| first.id);
-        for late in task.requests.extract_if(.., |request| request.expires <= now) {
+        for late in task
+            .requests
+            .extract_if(.., |request| request.expires <= now)
+        {
             if Some(late.id) == first_id {
                 // Any member may still finish what was proposed for this request.
                 (task.stage, task.due) = (Stage::Idle, now);
             }
             // A retry may have taken effect in an earlier attempt.
-            let outcome =
-                if late.proposed || late.again { RequestOutcome::Unknown } else { RequestOutcome::NotDone };
+            let outcome = if late.proposed || late.again {
+                RequestOutcome::Unknown
+            } else {
+                RequestOutcome::NotDone
+            };
             self.outcomes.push((late.id, outcome));
         }
     }
@@ -372,14 +568,18 @@ impl Registers {
     pub(super) fn on_due(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let is_write_pending = self.unsynced.contains_key(key);
         let retry_at = self.now + self.timeouts.retry_after;
-        let Some(task) = self.tasks.get_mut(key).filter(|task| task.due <= self.now) else { return };
+        let Some(task) = self.tasks.get_mut(key).filter(|task| task.due <= self.now) else {
+            return;
+        };
         let (ballot, body) = match &task.stage {
             Stage::Idle => return self.proceed(key, effects),
             Stage::Reading { .. } => return self.begin_quorum_read(key, effects),
             Stage::Preparing { ballot, .. } => (*ballot, Body::Prepare),
             Stage::Accepting { ballot, .. } => {
                 let accepted = self.cells.get(key).and_then(|cell| cell.accepted.as_ref());
-                let Some(state) = accepted.map(|accepted| accepted.state.clone()) else { return };
+                let Some(state) = accepted.map(|accepted| accepted.state.clone()) else {
+                    return;
+                };
                 (*ballot, Body::Accept(state))
             }
         };
@@ -399,7 +599,15 @@ impl Registers {
         effects: &mut Effects<Message>,
     ) {
         for member in self.others() {
-            effects.send(member, after, Message { key: key.clone(), ballot, body: body.clone() });
+            effects.send(
+                member,
+                after,
+                Message {
+                    key: key.clone(),
+                    ballot,
+                    body: body.clone(),
+                },
+            );
         }
     }
 }

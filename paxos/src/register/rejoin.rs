@@ -45,7 +45,9 @@ impl TransferProgress {
 
     /// Returns the first key to request.
     pub(super) fn next(progress: Option<&Self>) -> Bytes {
-        progress.map(|progress| progress.next.clone()).unwrap_or_default()
+        progress
+            .map(|progress| progress.next.clone())
+            .unwrap_or_default()
     }
 
     pub(super) fn stores(&self) -> impl Iterator<Item = (NodeId, StoreId)> + '_ {
@@ -80,7 +82,9 @@ impl Registers {
         }
         let known = self.membership.store(from);
         if number > self.admission.rejoin_number {
-            let Ok(members) = self.membership.clone().with_store(from, store) else { return };
+            let Ok(members) = self.membership.clone().with_store(from, store) else {
+                return;
+            };
             (self.membership, self.admission.rejoin_number) = (members, number);
             self.write_members(effects);
             if known != Some(store) {
@@ -89,11 +93,25 @@ impl Registers {
         } else if known != Some(store) {
             return self.send_known(from, store, effects);
         }
-        let others = self.membership.voters().iter().filter(|member| **member != from);
-        let stores = others.filter_map(|member| Some((*member, self.membership.store(*member)?))).collect();
+        let others = self
+            .membership
+            .voters()
+            .iter()
+            .filter(|member| **member != from);
+        let stores = others
+            .filter_map(|member| Some((*member, self.membership.store(*member)?)))
+            .collect();
         let (ballot, cells) = (Generation::new(number, from), self.cells_from(&key));
-        let body = Body::Supply { asked: store, keepers: stores, cells };
-        effects.send(from, After::Durable(effects.newest_write()), Message { key, ballot, body });
+        let body = Body::Supply {
+            asked: store,
+            keepers: stores,
+            cells,
+        };
+        effects.send(
+            from,
+            After::Durable(effects.newest_write()),
+            Message { key, ballot, body },
+        );
     }
 
     /// Restarts all attempts and raises a warning, after a new disk was recorded for a member.
@@ -122,7 +140,9 @@ impl Registers {
             has_space
         };
         let cells = self.cells.range(key.clone()..).take_while(fits);
-        cells.map(|(key, cell)| (key.clone(), cell.clone())).collect()
+        cells
+            .map(|(key, cell)| (key.clone(), cell.clone()))
+            .collect()
     }
 
     /// Merges one state transfer message, which starts at `key`. Empty `cells` end the transfer from that member.
@@ -135,11 +155,17 @@ impl Registers {
         cells: Vec<(Bytes, Cell)>,
         effects: &mut Effects<Message>,
     ) {
-        let Stage::Rejoining(transfers) = &mut self.admission.stage else { return };
+        let Stage::Rejoining(transfers) = &mut self.admission.stage else {
+            return;
+        };
         if number != self.admission.rejoin_number {
             return;
         }
-        let differs = |(node, store)| stores.iter().any(|known| known.0 == node && known.1 != store);
+        let differs = |(node, store)| {
+            stores
+                .iter()
+                .any(|known| known.0 == node && known.1 != store)
+        };
         let before = transfers.len();
         transfers.retain(|_, progress| !progress.stores().any(differs));
         if transfers.len() < before {

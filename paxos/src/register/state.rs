@@ -89,10 +89,18 @@ impl State {
         by: NodeId,
     ) -> Result<(Self, Answer), Forgotten> {
         if let Some(known) = self.recent.iter().find(|known| known.id == id) {
-            let answer = Answer { changed: true, version: known.version, value: self.value.clone() };
+            let answer = Answer {
+                changed: true,
+                version: known.version,
+                value: self.value.clone(),
+            };
             return Ok((self, answer));
         }
-        if is_retry && change.target_version().is_some_and(|version| self.has_forgotten(version)) {
+        if is_retry
+            && change
+                .target_version()
+                .is_some_and(|version| self.has_forgotten(version))
+        {
             return Err(Forgotten);
         }
         let value = match change {
@@ -108,9 +116,17 @@ impl State {
         if let Some(value) = value {
             self.value = value;
             self.version += 1;
-            self.remember(RecentChange { id, version: self.version, by });
+            self.remember(RecentChange {
+                id,
+                version: self.version,
+                by,
+            });
         }
-        let answer = Answer { changed, version: self.version, value: self.value.clone() };
+        let answer = Answer {
+            changed,
+            version: self.version,
+            value: self.value.clone(),
+        };
         Ok((self, answer))
     }
 
@@ -119,8 +135,11 @@ impl State {
     fn remember(&mut self, change: RecentChange) {
         self.recent.push(change);
         if self.recent.len() > RECENT_CHANGES_MAX {
-            let has_newer_by_same_member =
-                |at: usize| self.recent[at + 1..].iter().any(|it| it.by == self.recent[at].by);
+            let has_newer_by_same_member = |at: usize| {
+                self.recent[at + 1..]
+                    .iter()
+                    .any(|it| it.by == self.recent[at].by)
+            };
             if let Some(at) = (0..self.recent.len()).find(|at| has_newer_by_same_member(*at)) {
                 self.recent.remove(at);
             }
@@ -148,9 +167,17 @@ impl Wire for State {
         let (version, value) = (u64::take(from)?, Wire::take(from)?);
         let count = usize::from(from.try_get_u16_le()?);
         if count > RECENT_CHANGES_MAX + Membership::MEMBERS_MAX {
-            return Err(MessageError("the register state lists too many recent changes"));
+            return Err(MessageError(
+                "the register state lists too many recent changes",
+            ));
         }
-        let recent = (0..count).map(|_| RecentChange::take(from)).collect::<Result<_, _>>()?;
-        Ok(Self { version, value, recent })
+        let recent = (0..count)
+            .map(|_| RecentChange::take(from))
+            .collect::<Result<_, _>>()?;
+        Ok(Self {
+            version,
+            value,
+            recent,
+        })
     }
 }

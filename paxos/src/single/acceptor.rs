@@ -29,7 +29,11 @@ impl Paxos {
         }
         self.promise(ballot, effects);
         let accepted = self.log.ballot_at(slot).unwrap_or_default();
-        let body = Body::Promise { slot, accepted, last: self.log.last() };
+        let body = Body::Promise {
+            slot,
+            accepted,
+            last: self.log.last(),
+        };
         let after = self.acceptor.unsynced().map_or(After::Now, After::Durable);
         effects.send(from, after, self.message(ballot, body));
     }
@@ -58,7 +62,11 @@ impl Paxos {
             self.accept(entry.clone(), effects);
         }
         let body = Body::Accepted { slot };
-        effects.send(from, After::Durable(effects.newest_write()), self.message(ballot, body));
+        effects.send(
+            from,
+            After::Durable(effects.newest_write()),
+            self.message(ballot, body),
+        );
     }
 
     /// Writes a value into its slot, and records its proposal id.
@@ -74,15 +82,20 @@ impl Paxos {
         if ballot <= self.acceptor.promised() {
             return;
         }
-        if self.attempt.take().is_some() || (self.own_proposal.is_some() && ballot.node != self.node) {
+        if self.attempt.take().is_some()
+            || (self.own_proposal.is_some() && ballot.node != self.node)
+        {
             self.back_off_for(ballot.node);
         }
         self.held_ballot = None;
-        self.acceptor.promise(ballot, self.timers.now, &mut self.log, effects);
+        self.acceptor
+            .promise(ballot, self.timers.now, &mut self.log, effects);
     }
 
     fn nack(&self, to: NodeId, ballot: Generation, effects: &mut Effects<Message>) {
-        let body = Body::Nack { promised: self.acceptor.promised() };
+        let body = Body::Nack {
+            promised: self.acceptor.promised(),
+        };
         effects.send(to, After::Now, self.message(ballot, body));
     }
 }

@@ -11,9 +11,23 @@ use crate::quorum::Phase;
 
 impl Paxos {
     const fn chosen_state(&self) -> ChosenState<'_> {
-        let Self { node, acceptor, log, commit, applied, .. } = self;
+        let Self {
+            node,
+            acceptor,
+            log,
+            commit,
+            applied,
+            ..
+        } = self;
         let watermark = log.watermark();
-        ChosenState { node: *node, acceptor, log, commit: *commit, applied: *applied, watermark }
+        ChosenState {
+            node: *node,
+            acceptor,
+            log,
+            commit: *commit,
+            applied: *applied,
+            watermark,
+        }
     }
 }
 
@@ -27,11 +41,17 @@ pub(super) fn check(paxos: &Paxos) -> u64 {
             *slot > paxos.commit,
             "proposal ids are kept only for slots that are not known to be chosen",
         );
-        invariants.hold(log.ballot_at(*slot).is_some(), "only accepted values have a proposal id");
+        invariants.hold(
+            log.ballot_at(*slot).is_some(),
+            "only accepted values have a proposal id",
+        );
     }
     check_quorums(paxos.quorums, &paxos.membership, &mut invariants);
     if let Some(held_ballot) = &paxos.held_ballot {
-        invariants.hold(held_ballot.ballot.node == paxos.node, "a member holds ballots of its own");
+        invariants.hold(
+            held_ballot.ballot.node == paxos.node,
+            "a member holds ballots of its own",
+        );
         invariants.hold(
             held_ballot.ballot == promised,
             "a member holds its ballot only until it promises a higher ballot",
@@ -44,33 +64,60 @@ pub(super) fn check(paxos: &Paxos) -> u64 {
 }
 
 fn check_attempt(paxos: &Paxos, attempt: &Attempt, invariants: &mut Invariants) {
-    let Attempt { ballot, slot, stage } = attempt;
-    invariants.hold(ballot.node == paxos.node, "a proposer's ballot has its own id");
+    let Attempt {
+        ballot,
+        slot,
+        stage,
+    } = attempt;
+    invariants.hold(
+        ballot.node == paxos.node,
+        "a proposer's ballot has its own id",
+    );
     invariants.hold(
         *ballot == paxos.acceptor.promised(),
         "a proposer has promised its own ballot, and no higher one",
     );
-    invariants.hold(*slot == paxos.commit.next(), "a proposal is for the first open slot");
+    invariants.hold(
+        *slot == paxos.commit.next(),
+        "a proposal is for the first open slot",
+    );
     let has_promises = paxos
         .held_ballot
         .is_some_and(|held_ballot| held_ballot.ballot == *ballot && held_ballot.free_from > *slot);
     let accepted = paxos.log.ballot_at(*slot);
     match stage {
         Stage::Preparing(promises) => {
-            invariants.hold(accepted < Some(*ballot), "in phase 1 nothing is proposed yet");
+            invariants.hold(
+                accepted < Some(*ballot),
+                "in phase 1 nothing is proposed yet",
+            );
             for promise in promises {
-                invariants
-                    .hold(promise.voter != paxos.node, "a proposer counts its own promise from its own disk");
-                invariants.hold(promise.accepted < *ballot, "a promise reports only values of lower ballots");
+                invariants.hold(
+                    promise.voter != paxos.node,
+                    "a proposer counts its own promise from its own disk",
+                );
+                invariants.hold(
+                    promise.accepted < *ballot,
+                    "a promise reports only values of lower ballots",
+                );
             }
         }
         Stage::Fetching(fetching) => {
             invariants.hold(has_promises, "phase 1 is over once a quorum has promised");
-            invariants.hold(fetching.accepted < *ballot, "an adopted value is of a lower ballot");
-            invariants.hold(accepted < Some(*ballot), "nothing is proposed before the fetched value arrives");
+            invariants.hold(
+                fetching.accepted < *ballot,
+                "an adopted value is of a lower ballot",
+            );
+            invariants.hold(
+                accepted < Some(*ballot),
+                "nothing is proposed before the fetched value arrives",
+            );
         }
         Stage::Accepting(accepting) => {
-            invariants.hold(accepted == Some(*ballot), "a proposer accepts what it proposes");
+            invariants.hold(
+                accepted == Some(*ballot),
+                "a proposer accepts what it proposes",
+            );
             let is_same_proposal = paxos.proposal_ids.get(slot) == Some(&accepting.proposal);
             invariants.hold(is_same_proposal, "the value proposed is the value accepted");
             let has_own_ack = accepting.acks.contains(&paxos.node);
@@ -85,10 +132,15 @@ fn check_attempt(paxos: &Paxos, attempt: &Attempt, invariants: &mut Invariants) 
 /// Panics if a single step must not lead from `before` to `after`.
 pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
     let mut invariants = Invariants::default();
-    before.chosen_state().check_step(&after.chosen_state(), &mut invariants);
-    let (own_proposal, own_proposal_after) = (before.own_proposal.as_ref(), after.own_proposal.as_ref());
+    before
+        .chosen_state()
+        .check_step(&after.chosen_state(), &mut invariants);
+    let (own_proposal, own_proposal_after) =
+        (before.own_proposal.as_ref(), after.own_proposal.as_ref());
     invariants.hold(
-        own_proposal.is_none() || own_proposal == own_proposal_after || before.commit < after.commit,
+        own_proposal.is_none()
+            || own_proposal == own_proposal_after
+            || before.commit < after.commit,
         "a member keeps its proposal until a value was chosen",
     );
     if let (Some(old), Some(new)) = (&before.attempt, &after.attempt)
@@ -137,17 +189,30 @@ fn check_responses(attempt: &Attempt, member: &Paxos, invariants: &mut Invariant
         }
         Stage::Fetching(_) | Stage::Accepting(_) => {}
     }
-    let unproposed = member.log.range_at_ballot(attempt.slot.next(), attempt.ballot);
-    invariants
-        .hold(unproposed.is_none(), "no member holds a value of a ballot that its proposer did not propose");
+    let unproposed = member
+        .log
+        .range_at_ballot(attempt.slot.next(), attempt.ballot);
+    invariants.hold(
+        unproposed.is_none(),
+        "no member holds a value of a ballot that its proposer did not propose",
+    );
 }
 
 /// Checks that a quorum holds the slot below the highest accepted slot. No member proposes in a slot before all lower slots are chosen.
 fn check_order(members: &[&Paxos], invariants: &mut Invariants) {
-    let last = members.iter().map(|member| member.log.last()).max().unwrap_or_default();
-    let Some(furthest) = members.iter().find(|member| member.log.last() == last) else { return };
-    let has_all_members =
-        furthest.membership.voters().iter().all(|id| members.iter().any(|it| it.node == *id));
+    let last = members
+        .iter()
+        .map(|member| member.log.last())
+        .max()
+        .unwrap_or_default();
+    let Some(furthest) = members.iter().find(|member| member.log.last() == last) else {
+        return;
+    };
+    let has_all_members = furthest
+        .membership
+        .voters()
+        .iter()
+        .all(|id| members.iter().any(|it| it.node == *id));
     let below = last.prev();
     if !has_all_members || below == Index::ZERO {
         return;
@@ -157,7 +222,9 @@ fn check_order(members: &[&Paxos], invariants: &mut Invariants) {
         found.is_some_and(|member| member.commit >= below || member.log.ballot_at(below).is_some())
     };
     invariants.hold(
-        furthest.quorums.holds(Phase::Two, &furthest.membership, holds),
+        furthest
+            .quorums
+            .holds(Phase::Two, &furthest.membership, holds),
         "no value is accepted above a slot that is not chosen",
     );
 }

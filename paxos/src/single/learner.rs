@@ -31,7 +31,12 @@ impl Paxos {
 
     /// Handles the commit index that another member has reported. A member with a pending proposal, attempt or read requests missing entries
     /// at once. Any other member waits for the entries in flight.
-    pub(super) fn on_peer_commit(&mut self, from: NodeId, commit: Index, effects: &mut Effects<Message>) {
+    pub(super) fn on_peer_commit(
+        &mut self,
+        from: NodeId,
+        commit: Index,
+        effects: &mut Effects<Message>,
+    ) {
         self.learner.observe_commit(from, commit);
         let has_pending_work =
             self.own_proposal.is_some() || self.attempt.is_some() || !self.reads.is_empty();
@@ -43,7 +48,9 @@ impl Paxos {
 
     fn request_chosen(&self, source: Option<NodeId>, effects: &mut Effects<Message>) {
         if let Some(source) = source {
-            let body = Body::Ask { from: self.commit.next() };
+            let body = Body::Ask {
+                from: self.commit.next(),
+            };
             effects.send(source, After::Now, self.message(super::NO_BALLOT, body));
         }
     }
@@ -68,7 +75,11 @@ impl Paxos {
                 continue;
             }
             self.proposal_ids.insert(entry.index, entry.proposal);
-            if self.log.ballot_at(entry.index).is_none_or(|accepted| accepted < ballot) {
+            if self
+                .log
+                .ballot_at(entry.index)
+                .is_none_or(|accepted| accepted < ballot)
+            {
                 self.promise(ballot, effects); // storing a value promises its ballot
                 self.accept(entry.clone(), effects);
             }
@@ -95,7 +106,11 @@ impl Paxos {
         }
         self.commit = index;
         effects.commit(index);
-        if self.attempt.as_ref().is_some_and(|attempt| attempt.slot <= index) {
+        if self
+            .attempt
+            .as_ref()
+            .is_some_and(|attempt| attempt.slot <= index)
+        {
             self.attempt = None;
             self.timers.begun = None; // another member decided the slot, so this is no sample of this ballot's latency
         }
@@ -104,7 +119,9 @@ impl Paxos {
 
     /// Sends this member's commit index to member `to`.
     pub(super) fn send_status(&self, to: NodeId, effects: &mut Effects<Message>) {
-        let body = Body::Status { commit: self.commit };
+        let body = Body::Status {
+            commit: self.commit,
+        };
         effects.send(to, After::Now, self.message(super::NO_BALLOT, body));
     }
 

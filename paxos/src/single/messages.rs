@@ -121,7 +121,9 @@ impl consensus_api::Message for Message {
     fn asserts(&self) -> Option<DurableState> {
         match self.body {
             Body::Accepted { slot } => Some(DurableState::new(self.ballot, slot)),
-            Body::Prepare { .. } | Body::Promise { .. } => Some(DurableState::new(self.ballot, Index::ZERO)),
+            Body::Prepare { .. } | Body::Promise { .. } => {
+                Some(DurableState::new(self.ballot, Index::ZERO))
+            }
             _ => None,
         }
     }

@@ -17,9 +17,9 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use consensus_api::{
-    Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry, Event, FlowLimits,
-    Generation, Index, LogSummary, Membership, NodeId, Outcome, PeerProgress, ProposalId, Refusal, Role,
-    Setup, StartError, Time, TrackedLog, UnhashedTime,
+    Capabilities, DurableState, Effects, Engine, EngineName, EngineStatus, Entry, Event,
+    FlowLimits, Generation, Index, LogSummary, Membership, NodeId, Outcome, PeerProgress,
+    ProposalId, Refusal, Role, Setup, StartError, Time, TrackedLog, UnhashedTime,
 };
 
 pub use config::PaxosConfig;
@@ -78,8 +78,12 @@ const NO_BALLOT: Generation = Generation::ZERO;
 
 impl Engine for Paxos {
     const NAME: EngineName = EngineName("paxos");
-    const CAPABILITIES: Capabilities =
-        Capabilities { leader: false, leadership_transfer: false, membership_change: false, holes: true };
+    const CAPABILITIES: Capabilities = Capabilities {
+        leader: false,
+        leadership_transfer: false,
+        membership_change: false,
+        holes: true,
+    };
     type Message = Message;
     type Options = PaxosConfig;
 
@@ -90,12 +94,22 @@ impl Engine for Paxos {
     fn step(&mut self, now: Time, event: Event<'_, Message>, effects: &mut Effects<Message>) {
         self.timers.now = self.timers.now.max(now);
         match event {
-            Event::Message { from, message, entries } => self.on_message(from, message, entries, effects),
+            Event::Message {
+                from,
+                message,
+                entries,
+            } => self.on_message(from, message, entries, effects),
             Event::Propose(entry) => self.on_propose(entry, effects),
             Event::Read(id) | Event::LeaseRead(id) => self.on_read(id, effects),
-            Event::ChangeMembership { proposal, .. } => refuse(proposal, "a change of membership", effects),
+            Event::ChangeMembership { proposal, .. } => {
+                refuse(proposal, "a change of membership", effects)
+            }
             Event::TransferLeadership { proposal, .. } => {
-                refuse(proposal, "a transfer of leadership: it has no leader", effects);
+                refuse(
+                    proposal,
+                    "a transfer of leadership: it has no leader",
+                    effects,
+                );
             }
             Event::Durable(seq) => {
                 self.log.made_durable(seq);
@@ -106,15 +120,21 @@ impl Engine for Paxos {
                 assert!(index <= self.commit, "only committed entries are applied");
                 self.applied = self.applied.max(index);
             }
-            Event::Sent(sent) => sent.iter().for_each(|sent| _ = self.pending_sends.record_sent(sent.to)),
+            Event::Sent(sent) => sent
+                .iter()
+                .for_each(|sent| _ = self.pending_sends.record_sent(sent.to)),
             Event::Loaded { to } => self.pending_sends.get_or_insert(to).loading = None, // this step requests the range again if it is still needed
             Event::Connected(peer) => self.on_connected(peer, effects),
             Event::SnapshotTaken { mark, keep_from } => {
-                self.log.snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
+                self.log
+                    .snapshot_taken((self.timers.now, self.commit), (mark, keep_from), effects);
             }
             Event::SnapshotReceived { mark, .. } => self.on_snapshot_received(mark, effects),
             // No action: lost messages are retransmitted, a lagging member asks again, and the initial members' disks are already recorded.
-            Event::Unreachable(_) | Event::SnapshotSent { .. } | Event::StoreMet { .. } | Event::Lull => {}
+            Event::Unreachable(_)
+            | Event::SnapshotSent { .. }
+            | Event::StoreMet { .. }
+            | Event::Lull => {}
             Event::Tick => self.on_tick(effects),
         }
         self.complete_reads(effects);
@@ -126,16 +146,22 @@ impl Engine for Paxos {
     fn deadline(&self) -> Time {
         let retry = self.attempt.as_ref().map(|_| self.timers.retry);
         let attempt = self.attempt_due();
-        [retry, attempt].into_iter().flatten().fold(self.timers.status_at, Time::min)
+        [retry, attempt]
+            .into_iter()
+            .flatten()
+            .fold(self.timers.status_at, Time::min)
     }
 
     fn still_true(&self, message: &Message) -> bool {
         match message.body {
-            Body::Prepare { .. } => {
-                self.attempt.as_ref().is_some_and(|attempt| attempt.ballot == message.ballot)
-            }
+            Body::Prepare { .. } => self
+                .attempt
+                .as_ref()
+                .is_some_and(|attempt| attempt.ballot == message.ballot),
             // Once a higher ballot is promised, its proposer relies on the report that came with that promise.
-            Body::Promise { .. } | Body::Accepted { .. } => message.ballot == self.acceptor.promised(),
+            Body::Promise { .. } | Body::Accepted { .. } => {
+                message.ballot == self.acceptor.promised()
+            }
             _ => true,
         }
     }
@@ -146,7 +172,10 @@ impl Engine for Paxos {
         let timeout = self.timers.timing.election_timeout_min;
         let is_disk_hung = self.log.is_disk_hung(self.timers.now, &self.timers.timing);
         let is_active = |member| {
-            let elapsed = self.contacts.get(&member).map(|contact| self.timers.now.since(contact.0));
+            let elapsed = self
+                .contacts
+                .get(&member)
+                .map(|contact| self.timers.now.since(contact.0));
             member == self.node || elapsed.is_some_and(|elapsed| elapsed < timeout)
         };
         let active = |phase| self.quorums.holds(phase, &self.membership, is_active);
@@ -154,7 +183,11 @@ impl Engine for Paxos {
     }
 
     fn standing(&self) -> EngineStatus {
-        let role = if self.membership.is_voter(self.node) { Role::Peer } else { Role::Learner };
+        let role = if self.membership.is_voter(self.node) {
+            Role::Peer
+        } else {
+            Role::Learner
+        };
         EngineStatus {
             role,
             generation: NO_BALLOT,
@@ -215,8 +248,16 @@ impl Paxos {
             return;
         }
         // Ignore a member with different settings. It gets no response, so it never persists those settings.
-        let remote_config = QuorumConfig { quorums: message.quorums, ..self.acceptor.quorum_config() };
-        match self.mismatched.check(from, remote_config, self.acceptor.quorum_config(), &self.membership) {
+        let remote_config = QuorumConfig {
+            quorums: message.quorums,
+            ..self.acceptor.quorum_config()
+        };
+        match self.mismatched.check(
+            from,
+            remote_config,
+            self.acceptor.quorum_config(),
+            &self.membership,
+        ) {
             Ok(true) => {}
             Ok(false) => return,
             Err(problem) => return effects.fatal = Some(problem),
@@ -225,8 +266,21 @@ impl Paxos {
         let ballot = message.ballot;
         match message.body {
             Body::Prepare { slot } => self.on_prepare(from, ballot, slot, effects),
-            Body::Promise { slot, accepted, last } => {
-                self.on_promise(ballot, slot, Promised { voter: from, accepted, last }, effects);
+            Body::Promise {
+                slot,
+                accepted,
+                last,
+            } => {
+                self.on_promise(
+                    ballot,
+                    slot,
+                    Promised {
+                        voter: from,
+                        accepted,
+                        last,
+                    },
+                    effects,
+                );
             }
             Body::Nack { promised } => self.on_nack(ballot, promised, effects),
             Body::Fetch { slot, accepted } => {
@@ -240,13 +294,18 @@ impl Paxos {
             Body::Accepted { slot } => self.on_accepted(from, ballot, slot, effects),
             Body::Chosen { won } => self.on_chosen(from, ballot, won, effects),
             Body::Poll { round } => self.on_poll(from, round, effects),
-            Body::Polled { round, last, commit } => {
+            Body::Polled {
+                round,
+                last,
+                commit,
+            } => {
                 self.on_polled(from, round, last);
                 self.on_peer_commit(from, commit, effects);
             }
             Body::Status { commit } => self.on_peer_commit(from, commit, effects),
             Body::Ask { from: slot } => {
-                self.pending_sends.on_ask(from, slot, &self.log, self.commit, effects);
+                self.pending_sends
+                    .on_ask(from, slot, &self.log, self.commit, effects);
             }
             Body::Learn { commit } => self.on_learn(from, ballot, commit, entries, effects),
         }
@@ -273,31 +332,60 @@ impl Paxos {
     }
 
     const fn message(&self, ballot: Generation, body: Body) -> Message {
-        Message { ballot, quorums: self.quorums, body }
+        Message {
+            ballot,
+            quorums: self.quorums,
+            body,
+        }
     }
 
     /// Returns all members except this member.
     fn others(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.membership.members().filter(|member| *member != self.node)
+        self.membership
+            .members()
+            .filter(|member| *member != self.node)
     }
 
     /// Returns all voters except this member.
     fn other_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.others().filter(|member| self.membership.is_voter(*member))
+        self.others()
+            .filter(|member| self.membership.is_voter(*member))
     }
 }
 
 fn refuse(proposal: ProposalId, what: &'static str, effects: &mut Effects<Message>) {
-    effects.proposals.push((proposal, Outcome::Refused(Refusal::Unsupported(what))));
+    effects
+        .proposals
+        .push((proposal, Outcome::Refused(Refusal::Unsupported(what))));
 }
 
 /// Hashes the protocol state for model checking, without times and random numbers.
 impl Hash for Paxos {
     fn hash<H: Hasher>(&self, state: &mut H) {
         let Self {
-            node, membership, quorums, acceptor, mismatched, log, commit, applied, proposal_ids, ..
+            node,
+            membership,
+            quorums,
+            acceptor,
+            mismatched,
+            log,
+            commit,
+            applied,
+            proposal_ids,
+            ..
         } = self;
-        (node, membership, quorums, acceptor, mismatched, log, commit, applied, proposal_ids).hash(state);
+        (
+            node,
+            membership,
+            quorums,
+            acceptor,
+            mismatched,
+            log,
+            commit,
+            applied,
+            proposal_ids,
+        )
+            .hash(state);
         (&self.learner, &self.own_proposal).hash(state);
         (
             &self.attempt,

@@ -16,40 +16,67 @@ impl Paxos {
         for pending in pending_sends.idle() {
             let loading = self.send_proposed(pending, effects);
             let loading = loading.or_else(|| self.send_accepted(pending, effects));
-            let learn = |ballot| self.message(ballot, Body::Learn { commit: self.commit });
+            let learn = |ballot| {
+                self.message(
+                    ballot,
+                    Body::Learn {
+                        commit: self.commit,
+                    },
+                )
+            };
             let bytes_max = self.limits.frame_bytes_max;
-            pending.loading =
-                loading.or_else(|| pending.send_chosen(&self.log, self.commit, bytes_max, learn, effects));
+            pending.loading = loading
+                .or_else(|| pending.send_chosen(&self.log, self.commit, bytes_max, learn, effects));
         }
         self.pending_sends = pending_sends;
     }
 
-    fn send_proposed(&self, pending: &mut SlotSend, effects: &mut Effects<Message>) -> Option<Purpose> {
+    fn send_proposed(
+        &self,
+        pending: &mut SlotSend,
+        effects: &mut Effects<Message>,
+    ) -> Option<Purpose> {
         let lacks = |accepting: &Accepting| !accepting.acks.contains(&pending.to);
-        let proposed = self
-            .attempt
-            .as_ref()
-            .filter(|attempt| matches!(&attempt.stage, Stage::Accepting(accepting) if lacks(accepting)));
+        let proposed = self.attempt.as_ref().filter(
+            |attempt| matches!(&attempt.stage, Stage::Accepting(accepting) if lacks(accepting)),
+        );
         let Some(attempt) = proposed.filter(|_| pending.proposed) else {
             pending.proposed = false;
             return None;
         };
-        let message = self.message(attempt.ballot, Body::Accept { won: self.won_at(attempt.ballot) });
+        let message = self.message(
+            attempt.ballot,
+            Body::Accept {
+                won: self.won_at(attempt.ballot),
+            },
+        );
         effects.send_entries(pending.to, message, self.range(attempt.slot));
         Some(Purpose::Proposed)
     }
 
-    fn send_accepted(&self, pending: &mut SlotSend, effects: &mut Effects<Message>) -> Option<Purpose> {
+    fn send_accepted(
+        &self,
+        pending: &mut SlotSend,
+        effects: &mut Effects<Message>,
+    ) -> Option<Purpose> {
         let (ballot, slot, accepted) = pending.accepted?;
         if self.log.ballot_at(slot) != Some(accepted) {
             pending.accepted = None; // the value was overwritten at a higher ballot, or compacted
             return None;
         }
-        effects.send_entries(pending.to, self.message(ballot, Body::Value { slot }), self.range(slot));
+        effects.send_entries(
+            pending.to,
+            self.message(ballot, Body::Value { slot }),
+            self.range(slot),
+        );
         Some(Purpose::Accepted)
     }
 
     const fn range(&self, slot: Index) -> EntryRange {
-        EntryRange { first: slot, last: slot, bytes_max: self.limits.frame_bytes_max }
+        EntryRange {
+            first: slot,
+            last: slot,
+            bytes_max: self.limits.frame_bytes_max,
+        }
     }
 }

@@ -5,8 +5,8 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    After, Effects, Engine, Entry, EntryKind, Generation, Index, NodeId, Outcome, ProposalId, Refusal, Time,
-    WriteSeq,
+    After, Effects, Engine, Entry, EntryKind, Generation, Index, NodeId, Outcome, ProposalId,
+    Refusal, Time, WriteSeq,
 };
 
 use super::acceptor::is_valid_proposal;
@@ -77,7 +77,9 @@ impl Paxos {
     pub(super) fn on_propose(&mut self, entry: Entry, effects: &mut Effects<Message>) {
         let proposal = entry.proposal;
         let outcome = if entry.kind == EntryKind::Membership {
-            Outcome::Refused(Refusal::Invalid("a membership is changed by asking for the change"))
+            Outcome::Refused(Refusal::Invalid(
+                "a membership is changed by asking for the change",
+            ))
         } else if !self.takes_proposals() {
             Outcome::Refused(Refusal::NotLeader)
         } else {
@@ -129,7 +131,8 @@ impl Paxos {
             }
             None => {
                 let Some(ballot) = self.acceptor.next_ballot(self.node) else {
-                    effects.fatal = Some("ballots are exhausted; the promise on disk is damaged".to_owned());
+                    effects.fatal =
+                        Some("ballots are exhausted; the promise on disk is damaged".to_owned());
                     return;
                 };
                 self.promise(ballot, effects);
@@ -141,22 +144,36 @@ impl Paxos {
     }
 
     fn begin_attempt(&mut self, ballot: Generation, slot: Index) {
-        self.attempt = Some(Attempt { ballot, slot, stage: Stage::Preparing(Vec::new()) });
+        self.attempt = Some(Attempt {
+            ballot,
+            slot,
+            stage: Stage::Preparing(Vec::new()),
+        });
     }
 
     /// Returns the value for an empty slot: this member's own proposal, or a no-op.
     fn own_value(&self) -> Entry {
-        self.own_proposal.clone().unwrap_or_else(|| Entry::noop(super::NO_BALLOT, Index::ZERO))
+        self.own_proposal
+            .clone()
+            .unwrap_or_else(|| Entry::noop(super::NO_BALLOT, Index::ZERO))
     }
 
     /// Sends `Prepare` to the voters that have not promised. The ballot is sent only once this member's own promise is durable, so no ballot
     /// is started twice, even after a crash (phxpaxos #145).
     fn ask_for_promises(&mut self, effects: &mut Effects<Message>) {
-        let Some(Attempt { ballot, slot, stage: Stage::Preparing(promises) }) = &self.attempt else { return };
+        let Some(Attempt {
+            ballot,
+            slot,
+            stage: Stage::Preparing(promises),
+        }) = &self.attempt
+        else {
+            return;
+        };
         let message = self.message(*ballot, Body::Prepare { slot: *slot });
         let after = self.acceptor.unsynced().map_or(After::Now, After::Durable);
-        for voter in
-            self.other_voters().filter(|voter| !promises.iter().any(|promise| promise.voter == *voter))
+        for voter in self
+            .other_voters()
+            .filter(|voter| !promises.iter().any(|promise| promise.voter == *voter))
         {
             effects.send(voter, after, message);
         }
@@ -171,11 +188,15 @@ impl Paxos {
         promise: Promised,
         effects: &mut Effects<Message>,
     ) {
-        let Some(attempt) = &mut self.attempt else { return };
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
         if attempt.ballot != ballot || attempt.slot != slot || promise.accepted >= ballot {
             return; // for an earlier attempt
         }
-        let Stage::Preparing(promises) = &mut attempt.stage else { return };
+        let Stage::Preparing(promises) = &mut attempt.stage else {
+            return;
+        };
         if !promises.iter().any(|known| known.voter == promise.voter) {
             promises.push(promise);
         }
@@ -185,30 +206,53 @@ impl Paxos {
     /// Ends phase 1 once a quorum has promised. Proposes the reported value with the highest *accepted* ballot (frankenpaxos' CASPaxos took
     /// the lowest), or this member's own value if none was reported.
     pub(super) fn count_promises(&mut self, effects: &mut Effects<Message>) {
-        let Some(Attempt { ballot, slot, stage: Stage::Preparing(promises) }) = &self.attempt else { return };
+        let Some(Attempt {
+            ballot,
+            slot,
+            stage: Stage::Preparing(promises),
+        }) = &self.attempt
+        else {
+            return;
+        };
         let (ballot, slot) = (*ballot, *slot);
         let own_is_durable = self.acceptor.unsynced().is_none();
         let promised = |voter| {
             let has_promised = promises.iter().any(|promise| promise.voter == voter);
-            if voter == self.node { own_is_durable } else { has_promised }
+            if voter == self.node {
+                own_is_durable
+            } else {
+                has_promised
+            }
         };
         if !self.quorums.holds(Phase::One, &self.membership, promised) {
             return;
         }
         let accepted = self.log.ballot_at(slot).unwrap_or_default();
-        let own_promise = Promised { voter: self.node, accepted, last: self.log.last() };
+        let own_promise = Promised {
+            voter: self.node,
+            accepted,
+            last: self.log.last(),
+        };
         let all = || promises.iter().copied().chain([own_promise]);
         let last = all().map(|promise| promise.last).fold(slot, Index::max);
-        let highest =
-            all().max_by_key(|promise| (promise.accepted, promise.voter == self.node)).unwrap_or(own_promise);
-        self.held_ballot = Some(HeldBallot { ballot, free_from: last.next() });
+        let highest = all()
+            .max_by_key(|promise| (promise.accepted, promise.voter == self.node))
+            .unwrap_or(own_promise);
+        self.held_ballot = Some(HeldBallot {
+            ballot,
+            free_from: last.next(),
+        });
         let mut is_free = highest.accepted == super::NO_BALLOT;
         is_free |= mutated("paxos/single-nothing-adopted");
         if is_free {
             let value = self.own_value();
             return self.propose(value, effects);
         }
-        let fetching = Fetching { from: highest.voter, accepted: highest.accepted, tries: 0 };
+        let fetching = Fetching {
+            from: highest.voter,
+            accepted: highest.accepted,
+            tries: 0,
+        };
         self.begin_attempt(ballot, slot);
         if let Some(attempt) = &mut self.attempt {
             attempt.stage = Stage::Fetching(fetching);
@@ -218,11 +262,24 @@ impl Paxos {
 
     /// Requests the value to propose. If this member holds the value, the node reads it from the local log.
     fn fetch(&mut self, effects: &mut Effects<Message>) {
-        let Some(Attempt { ballot, slot, stage: Stage::Fetching(fetching) }) = &mut self.attempt else {
+        let Some(Attempt {
+            ballot,
+            slot,
+            stage: Stage::Fetching(fetching),
+        }) = &mut self.attempt
+        else {
             return;
         };
         fetching.tries += 1;
-        let (ballot, slot, Fetching { from, accepted, tries }) = (*ballot, *slot, *fetching);
+        let (
+            ballot,
+            slot,
+            Fetching {
+                from,
+                accepted,
+                tries,
+            },
+        ) = (*ballot, *slot, *fetching);
         if tries > FETCHES_MAX {
             // The value's holder does not respond. The other members may decide without it, which needs phase 1 at a new ballot.
             self.attempt = None;
@@ -231,32 +288,54 @@ impl Paxos {
         } else if from == self.node {
             self.pending_sends.get_or_insert(from).accepted = Some((ballot, slot, accepted));
         } else {
-            effects.send(from, After::Now, self.message(ballot, Body::Fetch { slot, accepted }));
+            effects.send(
+                from,
+                After::Now,
+                self.message(ballot, Body::Fetch { slot, accepted }),
+            );
         }
     }
 
     /// Proposes the value that a fetch request has returned.
-    pub(super) fn on_value(&mut self, ballot: Generation, entries: &[Entry], effects: &mut Effects<Message>) {
-        let Some(Attempt { slot, stage: Stage::Fetching(fetching), .. }) =
-            self.attempt.as_ref().filter(|attempt| attempt.ballot == ballot)
+    pub(super) fn on_value(
+        &mut self,
+        ballot: Generation,
+        entries: &[Entry],
+        effects: &mut Effects<Message>,
+    ) {
+        let Some(Attempt {
+            slot,
+            stage: Stage::Fetching(fetching),
+            ..
+        }) = self
+            .attempt
+            .as_ref()
+            .filter(|attempt| attempt.ballot == ballot)
         else {
             return;
         };
         let [entry] = entries else { return };
-        if entry.index == *slot && entry.generation == fetching.accepted && is_valid_proposal(entry) {
+        if entry.index == *slot && entry.generation == fetching.accepted && is_valid_proposal(entry)
+        {
             self.propose(entry.clone(), effects);
         }
     }
 
     /// Starts phase 2 in the attempt's slot. This member accepts the value first, and writes it in parallel with replication.
     fn propose(&mut self, mut entry: Entry, effects: &mut Effects<Message>) {
-        let Some(attempt) = &mut self.attempt else { return };
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
         (entry.generation, entry.index) = (attempt.ballot, attempt.slot);
         let proposal = entry.proposal;
         self.accept(entry, effects);
         let writing = Some(effects.newest_write());
         if let Some(attempt) = &mut self.attempt {
-            attempt.stage = Stage::Accepting(Accepting { proposal, acks: Vec::new(), writing });
+            attempt.stage = Stage::Accepting(Accepting {
+                proposal,
+                acks: Vec::new(),
+                writing,
+            });
         }
         self.queue_proposal();
     }
@@ -264,7 +343,9 @@ impl Paxos {
     /// Queues the proposal for all other members, including learners.
     fn queue_proposal(&mut self) {
         let others: Vec<NodeId> = self.others().collect();
-        others.into_iter().for_each(|member| self.pending_sends.get_or_insert(member).proposed = true);
+        others
+            .into_iter()
+            .for_each(|member| self.pending_sends.get_or_insert(member).proposed = true);
     }
 
     /// Records that a voter has durably accepted this ballot's proposal in `slot`.
@@ -275,11 +356,15 @@ impl Paxos {
         slot: Index,
         effects: &mut Effects<Message>,
     ) {
-        let Some(attempt) = &mut self.attempt else { return };
+        let Some(attempt) = &mut self.attempt else {
+            return;
+        };
         if attempt.ballot != ballot || attempt.slot != slot {
             return;
         }
-        let Stage::Accepting(accepting) = &mut attempt.stage else { return };
+        let Stage::Accepting(accepting) = &mut attempt.stage else {
+            return;
+        };
         if !accepting.acks.contains(&from) {
             accepting.acks.push(from);
         }
@@ -290,7 +375,13 @@ impl Paxos {
     pub(super) fn on_own_durable(&mut self, seq: WriteSeq, effects: &mut Effects<Message>) {
         self.count_promises(effects);
         let node = self.node;
-        let Some(Attempt { stage: Stage::Accepting(accepting), .. }) = &mut self.attempt else { return };
+        let Some(Attempt {
+            stage: Stage::Accepting(accepting),
+            ..
+        }) = &mut self.attempt
+        else {
+            return;
+        };
         if accepting.writing.is_some_and(|writing| writing <= seq) {
             accepting.writing = None;
             accepting.acks.push(node);
@@ -300,15 +391,26 @@ impl Paxos {
 
     /// Commits the slot and announces it to all members, once a quorum has accepted the value at this ballot.
     fn count_acceptances(&mut self, effects: &mut Effects<Message>) {
-        let Some(Attempt { ballot, slot, stage: Stage::Accepting(accepting) }) = &self.attempt else {
+        let Some(Attempt {
+            ballot,
+            slot,
+            stage: Stage::Accepting(accepting),
+        }) = &self.attempt
+        else {
             return;
         };
-        if !self.quorums.holds(Phase::Two, &self.membership, |voter| accepting.acks.contains(&voter)) {
+        if !self.quorums.holds(Phase::Two, &self.membership, |voter| {
+            accepting.acks.contains(&voter)
+        }) {
             return;
         }
         let (ballot, slot) = (*ballot, *slot);
         let before = self.won_at(ballot);
-        let first = if before.last.next() == slot { before.first.max(Index(1)) } else { slot };
+        let first = if before.last.next() == slot {
+            before.first.max(Index(1))
+        } else {
+            slot
+        };
         (self.won_ballot, self.won) = (ballot, Won { first, last: slot });
         self.timers.record_success();
         self.commit_upto(slot, effects);
@@ -322,7 +424,11 @@ impl Paxos {
 
     /// Returns the slots in which the values of `ballot` were chosen so far.
     pub(super) fn won_at(&self, ballot: Generation) -> Won {
-        if self.won_ballot == ballot { self.won } else { Won::default() }
+        if self.won_ballot == ballot {
+            self.won
+        } else {
+            Won::default()
+        }
     }
 
     /// Ends the attempt because another member has promised a higher ballot. After a backoff, the next attempt starts phase 1 with a ballot
@@ -337,10 +443,19 @@ impl Paxos {
             effects.fatal = Some(problem);
             return;
         }
-        if promised > ballot && self.held_ballot.is_some_and(|held_ballot| held_ballot.ballot == ballot) {
+        if promised > ballot
+            && self
+                .held_ballot
+                .is_some_and(|held_ballot| held_ballot.ballot == ballot)
+        {
             self.held_ballot = None;
         }
-        if promised > ballot && self.attempt.as_ref().is_some_and(|attempt| attempt.ballot == ballot) {
+        if promised > ballot
+            && self
+                .attempt
+                .as_ref()
+                .is_some_and(|attempt| attempt.ballot == ballot)
+        {
             self.attempt = None;
             self.back_off_for(promised.node);
         }

@@ -49,12 +49,21 @@ impl Hash for PollOffset {
 
 impl Reads {
     pub(super) fn new(base: u64) -> Self {
-        Self { polls: 0, base: PollOffset(base), polling: VecDeque::new(), waiting: Vec::new() }
+        Self {
+            polls: 0,
+            base: PollOffset(base),
+            polling: VecDeque::new(),
+            waiting: Vec::new(),
+        }
     }
 
     /// Returns the highest slot that a read waits for.
     pub(super) fn target(&self) -> Index {
-        self.waiting.iter().map(|(slot, ..)| *slot).max().unwrap_or_default()
+        self.waiting
+            .iter()
+            .map(|(slot, ..)| *slot)
+            .max()
+            .unwrap_or_default()
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -68,25 +77,46 @@ impl Reads {
     /// Returns the arrival time of the oldest pending read.
     fn oldest(&self) -> Option<Time> {
         let polled = self.polling.front().map(|poll| poll.since.0);
-        polled.into_iter().chain(self.waiting.iter().map(|(.., since)| since.0)).min()
+        polled
+            .into_iter()
+            .chain(self.waiting.iter().map(|(.., since)| since.0))
+            .min()
     }
 }
 
 impl Paxos {
     /// Starts a poll for a linearizable read.
     pub(super) fn on_read(&mut self, read: ReadId, effects: &mut Effects<Message>) {
-        let (since, last) = (UnhashedTime(self.timers.now), self.log.last().max(self.commit));
+        let (since, last) = (
+            UnhashedTime(self.timers.now),
+            self.log.last().max(self.commit),
+        );
         self.reads.polls += 1;
-        self.reads.polling.push_back(Poll { read, since, responders: vec![self.node], last });
+        self.reads.polling.push_back(Poll {
+            read,
+            since,
+            responders: vec![self.node],
+            last,
+        });
         self.poll_again(effects);
         self.count_responses();
     }
 
     /// Sends the newest poll to the voters that have not responded. A response counts for the earlier polls too.
     pub(super) fn poll_again(&mut self, effects: &mut Effects<Message>) {
-        let Some(poll) = self.reads.polling.back() else { return };
-        let message = self.message(super::NO_BALLOT, Body::Poll { round: self.reads.round() });
-        for voter in self.other_voters().filter(|voter| !poll.responders.contains(voter)) {
+        let Some(poll) = self.reads.polling.back() else {
+            return;
+        };
+        let message = self.message(
+            super::NO_BALLOT,
+            Body::Poll {
+                round: self.reads.round(),
+            },
+        );
+        for voter in self
+            .other_voters()
+            .filter(|voter| !poll.responders.contains(voter))
+        {
             effects.send(voter, After::Now, message);
         }
     }
@@ -95,14 +125,19 @@ impl Paxos {
     /// wait for more.
     pub(super) fn on_poll(&self, from: NodeId, round: PollRound, effects: &mut Effects<Message>) {
         let (last, commit) = (self.log.last().max(self.commit), self.commit);
-        let body = Body::Polled { round, last, commit };
+        let body = Body::Polled {
+            round,
+            last,
+            commit,
+        };
         effects.send(from, After::Now, self.message(super::NO_BALLOT, body));
     }
 
     /// Counts a response for the poll `round`, and for all earlier polls in flight.
     pub(super) fn on_polled(&mut self, from: NodeId, round: PollRound, last: Index) {
         // This number is huge for a poll of an earlier incarnation.
-        let newer_polls = usize::try_from(self.reads.round().0.wrapping_sub(round.0)).unwrap_or(usize::MAX);
+        let newer_polls =
+            usize::try_from(self.reads.round().0.wrapping_sub(round.0)).unwrap_or(usize::MAX);
         let answered = self.reads.polling.len().saturating_sub(newer_polls);
         let polls = self.reads.polling.range_mut(..answered).rev();
         for poll in polls.take_while(|poll| !poll.responders.contains(&from)) {
@@ -116,7 +151,13 @@ impl Paxos {
 
     /// Ends the polls to which a quorum has responded.
     fn count_responses(&mut self) {
-        while let Some(&Poll { read, since, ref responders, last }) = self.reads.polling.front() {
+        while let Some(&Poll {
+            read,
+            since,
+            ref responders,
+            last,
+        }) = self.reads.polling.front()
+        {
             let responders = |voter| responders.contains(&voter);
             // Always require a majority too: a minority that was misconfigured with smaller quorums could miss what the other members decide.
             if !self.quorums.holds(Phase::One, &self.membership, responders)
@@ -153,6 +194,10 @@ impl Paxos {
         let reads = &mut self.reads;
         let unconfirmed = reads.polling.drain(..).map(|poll| poll.read);
         let waiting = reads.waiting.drain(..).map(|(_, id, _)| id);
-        effects.reads.extend(unconfirmed.chain(waiting).map(|id| (id, Err(Refusal::NotLeader))));
+        effects.reads.extend(
+            unconfirmed
+                .chain(waiting)
+                .map(|id| (id, Err(Refusal::NotLeader))),
+        );
     }
 }

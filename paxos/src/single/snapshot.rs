@@ -10,12 +10,17 @@ impl Paxos {
     ///
     /// The snapshot may or may not contain this member's own proposal. The proposal is therefore dropped, and the node reports its outcome
     /// as unknown.
-    pub(super) fn on_snapshot_received(&mut self, mark: SnapshotMark, effects: &mut Effects<Message>) {
+    pub(super) fn on_snapshot_received(
+        &mut self,
+        mark: SnapshotMark,
+        effects: &mut Effects<Message>,
+    ) {
         if mark.index <= self.commit {
             return;
         }
         let index = mark.index;
-        self.log.compact(self.timers.now, mark.clone(), index, effects);
+        self.log
+            .compact(self.timers.now, mark.clone(), index, effects);
         effects.restore = Some(mark);
         self.own_proposal = None;
         self.commit_upto(index, effects);

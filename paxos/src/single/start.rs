@@ -13,8 +13,19 @@ use crate::quorum_config::{Mismatched, QuorumConfig};
 use crate::start::{recover_acceptor, recover_commit, refuse};
 
 /// Restores the engine from its log. The pending proposal of the previous incarnation is lost, but its promise is kept.
-pub(super) fn recover(setup: Setup<PaxosConfig>, summary: &LogSummary) -> Result<Paxos, StartError> {
-    let Setup { node, founders: initial_members, now, seed, timing, flow, options } = setup;
+pub(super) fn recover(
+    setup: Setup<PaxosConfig>,
+    summary: &LogSummary,
+) -> Result<Paxos, StartError> {
+    let Setup {
+        node,
+        founders: initial_members,
+        now,
+        seed,
+        timing,
+        flow,
+        options,
+    } = setup;
     timing.check()?;
     flow.check()?;
     options.check()?;
@@ -22,8 +33,9 @@ pub(super) fn recover(setup: Setup<PaxosConfig>, summary: &LogSummary) -> Result
     let acceptor = recover_acceptor(node, summary, QuorumConfig { window: 0, quorums })?;
     let commit = recover_commit(summary);
     let log = TrackedLog::recover(summary.clone(), commit);
-    let membership =
-        log.membership_as_of(commit, &initial_members).map_err(|problem| refuse(node, problem))?;
+    let membership = log
+        .membership_as_of(commit, &initial_members)
+        .map_err(|problem| refuse(node, problem))?;
     if membership.voters().is_empty() {
         let reason = "is not possible, because leaderless Paxos has fixed members; start the node as an initial member";
         return Err(OptionError::new("join", reason).into());

@@ -29,8 +29,10 @@ pub(super) struct Timers {
 
 impl Timers {
     pub(super) fn new(timing: Timing, now: Time, seed: u64, node: NodeId) -> Self {
-        let (backoff, prng) =
-            (BallotBackoff::new(timing.heartbeat, timing.election_timeout_max), Prng::of(seed, node));
+        let (backoff, prng) = (
+            BallotBackoff::new(timing.heartbeat, timing.election_timeout_max),
+            Prng::of(seed, node),
+        );
         Self {
             timing,
             now,
@@ -73,7 +75,8 @@ impl Timers {
         let wait = if is_needed {
             self.prng.between(timing.heartbeat / 4, timing.heartbeat)
         } else {
-            self.prng.between(timing.election_timeout_min, timing.election_timeout_max)
+            self.prng
+                .between(timing.election_timeout_min, timing.election_timeout_max)
         };
         self.finish_at = self.finish_at.min(self.now + wait);
     }
@@ -82,8 +85,18 @@ impl Timers {
 impl Paxos {
     /// Backs off in favour of `member`.
     pub(super) fn back_off_for(&mut self, member: NodeId) {
-        let Timers { now, begun, backoff, prng, .. } = &mut self.timers;
-        backoff.record_latency(begun.take().map_or(Duration::ZERO, |begun| now.since(begun)));
+        let Timers {
+            now,
+            begun,
+            backoff,
+            prng,
+            ..
+        } = &mut self.timers;
+        backoff.record_latency(
+            begun
+                .take()
+                .map_or(Duration::ZERO, |begun| now.since(begun)),
+        );
         self.timers.not_before = *now + backoff.wait(&self.membership, member, self.node, prng);
     }
 }

@@ -32,7 +32,13 @@ struct Stats {
 fn search(bounds: &Bounds) -> Stats {
     let start = ModelState::new(bounds);
     let mut known = HashSet::from([start.fingerprint()]);
-    let mut stats = Stats { states: 1, steps: 0, depth: 0, chosen: HashSet::new(), responded: 0 };
+    let mut stats = Stats {
+        states: 1,
+        steps: 0,
+        depth: 0,
+        chosen: HashSet::new(),
+        responded: 0,
+    };
     let mut level = vec![start];
     while !level.is_empty() {
         let mut next = Vec::new();
@@ -63,7 +69,10 @@ fn search(bounds: &Bounds) -> Stats {
 
 /// Returns the number in the environment variable `name`, or `default`.
 fn env_number(name: &str, default: usize) -> usize {
-    std::env::var(name).ok().and_then(|given| given.parse().ok()).unwrap_or(default)
+    std::env::var(name)
+        .ok()
+        .and_then(|given| given.parse().ok())
+        .unwrap_or(default)
 }
 
 fn explore(bounds: &Bounds) {
@@ -77,19 +86,36 @@ fn explore(bounds: &Bounds) {
         stats.responded,
         begin.elapsed().as_secs_f64()
     );
-    assert_eq!(stats.chosen.len(), bounds.proposers, "each proposer's value is chosen in some run");
+    assert_eq!(
+        stats.chosen.len(),
+        bounds.proposers,
+        "each proposer's value is chosen in some run"
+    );
     assert!(stats.responded > 0, "no client ever got a response");
 }
 
 /// The small search that is part of every test run.
 #[test]
 fn register_with_one_ballot_and_crash_chooses_one_value() {
-    explore(&Bounds { acceptors: 3, proposers: 2, ballots: 1, crashes: 1 });
+    explore(&Bounds {
+        acceptors: 3,
+        proposers: 2,
+        ballots: 1,
+        crashes: 1,
+    });
 }
 
 #[test]
 #[ignore = "takes half a minute with optimisation"]
 fn register_with_two_ballots_and_crash_chooses_one_value() {
-    let (ballots, crashes) = (env_number("QUORATE_BALLOTS", 2), env_number("QUORATE_CRASHES", 1));
-    explore(&Bounds { acceptors: 3, proposers: 2, ballots, crashes });
+    let (ballots, crashes) = (
+        env_number("QUORATE_BALLOTS", 2),
+        env_number("QUORATE_CRASHES", 1),
+    );
+    explore(&Bounds {
+        acceptors: 3,
+        proposers: 2,
+        ballots,
+        crashes,
+    });
 }

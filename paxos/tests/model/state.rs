@@ -71,7 +71,9 @@ struct Node {
 impl Node {
     fn acceptor_state(&self) -> AcceptorState {
         let cell = self.member.core.cell(&KEY);
-        cell.map_or((Generation::ZERO, None), |(promised, accepted)| (promised, accepted.cloned()))
+        cell.map_or((Generation::ZERO, None), |(promised, accepted)| {
+            (promised, accepted.cloned())
+        })
     }
 }
 
@@ -106,7 +108,10 @@ fn fingerprint(of: &impl Hash) -> u64 {
 impl ModelState {
     pub(crate) fn new(bounds: &Bounds) -> Self {
         // The model covers neither request timeouts nor lost disks, so the timeout is huge and the disks have no ids.
-        let timeouts = Timeouts { deadline: Duration::from_secs(1 << 30), ..Timeouts::default() };
+        let timeouts = Timeouts {
+            deadline: Duration::from_secs(1 << 30),
+            ..Timeouts::default()
+        };
         let node = |at| Node {
             member: Member::new(at, bounds.acceptors, StoreId::default(), timeouts, SEED),
             durable: (Generation::ZERO, None),
@@ -125,15 +130,36 @@ impl ModelState {
     /// Returns all transitions that are enabled in this state.
     pub(crate) fn transitions(&self, bounds: &Bounds) -> Vec<Transition> {
         let all = 0..self.nodes.len();
-        let mut choices: Vec<Choice> = self.packets.values().cloned().map(Choice::Deliver).collect();
-        choices.extend((0..bounds.proposers).filter(|at| !self.nodes[*at].requested).map(Choice::Request));
+        let mut choices: Vec<Choice> = self
+            .packets
+            .values()
+            .cloned()
+            .map(Choice::Deliver)
+            .collect();
+        choices.extend(
+            (0..bounds.proposers)
+                .filter(|at| !self.nodes[*at].requested)
+                .map(Choice::Request),
+        );
         let due = |at: &usize| self.nodes[*at].member.core.deadline() < Time::MAX;
         choices.extend(all.clone().filter(due).map(Choice::Tick));
-        let mut transitions: Vec<Transition> =
-            choices.iter().cloned().map(|choice| Transition { choice, crashes: false }).collect();
+        let mut transitions: Vec<Transition> = choices
+            .iter()
+            .cloned()
+            .map(|choice| Transition {
+                choice,
+                crashes: false,
+            })
+            .collect();
         if self.crashes < bounds.crashes {
-            transitions.extend(choices.into_iter().map(|choice| Transition { choice, crashes: true }));
-            transitions.extend(all.map(|at| Transition { choice: Choice::Crash(at), crashes: false }));
+            transitions.extend(choices.into_iter().map(|choice| Transition {
+                choice,
+                crashes: true,
+            }));
+            transitions.extend(all.map(|at| Transition {
+                choice: Choice::Crash(at),
+                crashes: false,
+            }));
         }
         transitions
     }
@@ -142,10 +168,24 @@ impl ModelState {
     pub(crate) fn apply(&mut self, transition: &Transition, bounds: &Bounds) -> bool {
         let at = match &transition.choice {
             Choice::Request(at) => {
-                let Node { member: Member { core, effects, .. }, requested, .. } = &mut self.nodes[*at];
+                let Node {
+                    member: Member { core, effects, .. },
+                    requested,
+                    ..
+                } = &mut self.nodes[*at];
                 let (request, id) = (RequestId(*at as u64), ChangeId(*at as u128 + 1));
                 let change = Change::Init(value_of(*at));
-                core.request(Time(0), KEY, Request { request, id, again: false, change }, effects);
+                core.request(
+                    Time(0),
+                    KEY,
+                    Request {
+                        request,
+                        id,
+                        again: false,
+                        change,
+                    },
+                    effects,
+                );
                 *requested = true;
                 *at
             }
@@ -189,11 +229,18 @@ impl ModelState {
     /// Makes a member's pending write durable, and records the acceptance in it.
     fn complete_write(&mut self, at: usize) {
         let node = &mut self.nodes[at];
-        assert_eq!(node.member.pending.len(), 1, "the pending write holds the current acceptor state");
+        assert_eq!(
+            node.member.pending.len(),
+            1,
+            "the pending write holds the current acceptor state"
+        );
         node.durable = node.acceptor_state();
         if let Some(Accepted { ballot, state }) = &node.durable.1 {
             let value = state.value.clone().expect("the model never deletes");
-            let (accepted, by) = self.acceptances.entry(*ballot).or_insert((value.clone(), BTreeSet::new()));
+            let (accepted, by) = self
+                .acceptances
+                .entry(*ballot)
+                .or_insert((value.clone(), BTreeSet::new()));
             assert_eq!(*accepted, value, "a ballot proposes one value");
             by.insert(at);
         }
@@ -208,7 +255,11 @@ impl ModelState {
             self.ballots.insert(promised);
         }
         for outgoing in node.member.execute_effects() {
-            let packet = Packet { from: at, to: outgoing.to.0 as usize - 1, message: outgoing.message };
+            let packet = Packet {
+                from: at,
+                to: outgoing.to.0 as usize - 1,
+                message: outgoing.message,
+            };
             self.packets.insert(fingerprint(&packet), Rc::new(packet));
         }
         for (_, outcome) in node.member.core.take_outcomes() {
@@ -222,7 +273,10 @@ impl ModelState {
     /// Returns the values that a quorum has accepted at the same ballot.
     pub(crate) fn chosen(&self) -> impl Iterator<Item = &[u8]> {
         let quorum = self.nodes.len() / 2 + 1;
-        let chosen = self.acceptances.values().filter(move |(_, by)| by.len() >= quorum);
+        let chosen = self
+            .acceptances
+            .values()
+            .filter(move |(_, by)| by.len() >= quorum);
         chosen.map(|(value, _)| &**value)
     }
 
@@ -233,21 +287,47 @@ impl ModelState {
     /// Asserts that at most one value is chosen, that the value was proposed, and that every response contains it.
     pub(crate) fn check(&self) {
         let chosen: BTreeSet<&[u8]> = self.chosen().collect();
-        assert!(chosen.len() <= 1, "two values are chosen: {chosen:?} by {:?}", self.acceptances);
+        assert!(
+            chosen.len() <= 1,
+            "two values are chosen: {chosen:?} by {:?}",
+            self.acceptances
+        );
         let proposed = |value: &&&[u8]| (0..self.nodes.len()).any(|at| value_of(at) == **value);
-        assert!(chosen.iter().all(|value| proposed(&value)), "no member proposed {chosen:?}");
-        let wrong = self.responses.iter().find(|response| !chosen.contains(&***response));
-        assert_eq!(wrong, None, "a client got this response, but {chosen:?} is chosen");
+        assert!(
+            chosen.iter().all(|value| proposed(&value)),
+            "no member proposed {chosen:?}"
+        );
+        let wrong = self
+            .responses
+            .iter()
+            .find(|response| !chosen.contains(&***response));
+        assert_eq!(
+            wrong, None,
+            "a client got this response, but {chosen:?} is chosen"
+        );
     }
 
     /// Returns a hash of everything that determines the successor states.
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        for Node { member, durable, requested } in &self.nodes {
+        for Node {
+            member,
+            durable,
+            requested,
+        } in &self.nodes
+        {
             (&member.core, durable, requested).hash(&mut hasher);
         }
-        self.packets.keys().for_each(|packet| packet.hash(&mut hasher));
-        (&self.acceptances, &self.responses, &self.ballots, self.crashes).hash(&mut hasher);
+        self.packets
+            .keys()
+            .for_each(|packet| packet.hash(&mut hasher));
+        (
+            &self.acceptances,
+            &self.responses,
+            &self.ballots,
+            self.crashes,
+        )
+            .hash(&mut hasher);
         hasher.finish()
     }
 }

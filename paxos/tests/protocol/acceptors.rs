@@ -5,8 +5,18 @@ use consensus_api::{Engine as _, Generation, Index};
 use super::{ACCEPT, Body, Cluster, ClusterExt, PREPARE, ballot, is_accepted, is_nack, is_promise};
 
 fn nacks(cluster: &mut Cluster) -> Vec<Generation> {
-    let promised = |body| if let Body::Nack { promised } = body { promised } else { Generation::ZERO };
-    cluster.take(is_nack).iter().map(|packet| promised(packet.message.body)).collect()
+    let promised = |body| {
+        if let Body::Nack { promised } = body {
+            promised
+        } else {
+            Generation::ZERO
+        }
+    };
+    cluster
+        .take(is_nack)
+        .iter()
+        .map(|packet| promised(packet.message.body))
+        .collect()
 }
 
 /// atlasdb #1508; omnipaxos_storage before 0.2.4: a promise is not sent before it is durable.
@@ -24,7 +34,11 @@ fn promise_is_sent_only_once_durable() {
     assert_eq!(cluster.engine(1).promised(), ballot(1, 2));
     let old = cluster.placed(1, ballot(0, 3));
     cluster.inject(3, 1, ballot(0, 3), ACCEPT, &[old]);
-    assert_eq!(nacks(&mut cluster), [ballot(1, 2)], "the promise outlives the crash");
+    assert_eq!(
+        nacks(&mut cluster),
+        [ballot(1, 2)],
+        "the promise outlives the crash"
+    );
 }
 
 /// A promise or an acceptance that waits for the disk is not sent once a higher ballot has been promised.
@@ -54,7 +68,11 @@ fn acceptance_is_sent_only_once_durable_and_survives_restart() {
     assert_eq!(cluster.take(is_accepted).len(), 1);
     cluster.restart(1);
     assert_eq!(cluster.held(1, 1), Some(&entry));
-    assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "accepting a ballot promises it");
+    assert_eq!(
+        cluster.engine(1).promised(),
+        ballot(1, 2),
+        "accepting a ballot promises it"
+    );
 }
 
 /// caspaxos-kv PR #11: an acceptor must order ballots of the same round by node id.
@@ -68,7 +86,10 @@ fn lower_ballot_of_same_round_is_rejected() {
     assert_eq!(nacks(&mut cluster), [ballot(1, 3)]);
     let entry = cluster.placed(1, ballot(1, 2));
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, &[entry]);
-    assert_eq!((nacks(&mut cluster), cluster.last(1)), (vec![ballot(1, 3)], 0));
+    assert_eq!(
+        (nacks(&mut cluster), cluster.last(1)),
+        (vec![ballot(1, 3)], 0)
+    );
 }
 
 /// scylladb #6139: accepting an older ballot than the one promised let two writes win.
@@ -80,9 +101,16 @@ fn ballot_below_promise_is_rejected_without_effect() {
     cluster.drop_all();
     let entry = cluster.placed(1, ballot(3, 2));
     cluster.inject(2, 1, ballot(3, 2), ACCEPT, &[entry]);
-    assert_eq!((nacks(&mut cluster), cluster.last(1)), (vec![ballot(5, 3)], 0));
+    assert_eq!(
+        (nacks(&mut cluster), cluster.last(1)),
+        (vec![ballot(5, 3)], 0)
+    );
     cluster.inject(2, 1, ballot(4, 2), PREPARE, &[]);
-    assert_eq!(nacks(&mut cluster), [ballot(5, 3)], "the rejection names the ballot to exceed");
+    assert_eq!(
+        nacks(&mut cluster),
+        [ballot(5, 3)],
+        "the rejection names the ballot to exceed"
+    );
 }
 
 /// frankenpaxos' CASPaxos acceptor does not raise its round on an accept, so it can accept a lower ballot after a higher ballot.
@@ -101,7 +129,15 @@ fn accept_at_higher_ballot_raises_promise() {
 #[test]
 fn node_seeing_unknown_own_ballot_stops() {
     let mut cluster = Cluster::new(3);
-    cluster.inject(2, 1, ballot(0, 1), Body::Nack { promised: ballot(1, 1) }, &[]);
+    cluster.inject(
+        2,
+        1,
+        ballot(0, 1),
+        Body::Nack {
+            promised: ballot(1, 1),
+        },
+        &[],
+    );
     let cause = cluster.member(1).fatal.clone().expect("the engine stops");
     assert!(cause.contains("has no record of it"), "{cause}");
     assert_eq!(cluster.engine(1).standing().generation, Generation::ZERO);

@@ -5,39 +5,87 @@ use std::num::NonZero;
 use bytes::Bytes;
 use consensus_api::{Generation, Index, Message as _, NodeId, ReadRound, StoreId};
 use quorate_paxos::{self as multi, register, single};
-use testkit::protocol::properties::messages::{assert_golden_bytes, assert_strict_decoding, encode};
+use testkit::protocol::properties::messages::{
+    assert_golden_bytes, assert_strict_decoding, encode,
+};
 
 const fn ballot(round: u64) -> Generation {
-    Generation { round, node: NodeId(0x0102_0304_0506_0708) }
+    Generation {
+        round,
+        node: NodeId(0x0102_0304_0506_0708),
+    }
 }
 
 fn quorums() -> multi::Quorums {
-    multi::Quorums { phase_1: NonZero::new(0x88), phase_2: NonZero::new(0x99) }
+    multi::Quorums {
+        phase_1: NonZero::new(0x88),
+        phase_2: NonZero::new(0x99),
+    }
 }
 
 fn multi_paxos_messages() -> Vec<multi::Message> {
     use multi::{Body, LeaderInfo};
 
     let (first, last, commit, round) = (Index(0x11), Index(0x22), Index(0x33), ReadRound(0x44));
-    let sizes = multi::QuorumConfig { window: 0x77, quorums: quorums() };
-    let info = LeaderInfo { commit, barrier: Index(0x55), round, sizes };
+    let sizes = multi::QuorumConfig {
+        window: 0x77,
+        quorums: quorums(),
+    };
+    let info = LeaderInfo {
+        commit,
+        barrier: Index(0x55),
+        round,
+        sizes,
+    };
     [
         Body::PreElect { commit, sizes },
-        Body::PreElectAck { agreed: true, commit, promised: ballot(2) },
-        Body::Prepare { from: first, after: ballot(4), sizes },
-        Body::Promise { from: first, upto: Index(0x66), accepted: ballot(2), commit, last },
-        Body::Nack { promised: ballot(3) },
+        Body::PreElectAck {
+            agreed: true,
+            commit,
+            promised: ballot(2),
+        },
+        Body::Prepare {
+            from: first,
+            after: ballot(4),
+            sizes,
+        },
+        Body::Promise {
+            from: first,
+            upto: Index(0x66),
+            accepted: ballot(2),
+            commit,
+            last,
+        },
+        Body::Nack {
+            promised: ballot(3),
+        },
         Body::Accept(info),
-        Body::Accepted { first, last, commit, round },
+        Body::Accepted {
+            first,
+            last,
+            commit,
+            round,
+        },
         Body::Heartbeat(info),
-        Body::Heard { commit, round, remembered: last },
+        Body::Heard {
+            commit,
+            round,
+            remembered: last,
+        },
         Body::Commit(info),
         Body::Ask { from: first },
         Body::Learn { commit },
         Body::TakeOver,
-        Body::AcceptNoops { tidings: info, first, last },
+        Body::AcceptNoops {
+            tidings: info,
+            first,
+            last,
+        },
     ]
-    .map(|body| multi::Message { ballot: ballot(1), body })
+    .map(|body| multi::Message {
+        ballot: ballot(1),
+        body,
+    })
     .to_vec()
 }
 
@@ -45,23 +93,43 @@ fn leaderless_messages() -> Vec<single::Message> {
     use single::{Body, PollRound, Won};
 
     let (slot, last, commit, round) = (Index(0x11), Index(0x22), Index(0x33), PollRound(0x44));
-    let won = Won { first: Index(0x55), last };
+    let won = Won {
+        first: Index(0x55),
+        last,
+    };
     [
         Body::Prepare { slot },
-        Body::Promise { slot, accepted: ballot(2), last },
-        Body::Nack { promised: ballot(3) },
-        Body::Fetch { slot, accepted: ballot(2) },
+        Body::Promise {
+            slot,
+            accepted: ballot(2),
+            last,
+        },
+        Body::Nack {
+            promised: ballot(3),
+        },
+        Body::Fetch {
+            slot,
+            accepted: ballot(2),
+        },
         Body::Value { slot },
         Body::Accept { won },
         Body::Accepted { slot },
         Body::Chosen { won },
         Body::Poll { round },
-        Body::Polled { round, last, commit },
+        Body::Polled {
+            round,
+            last,
+            commit,
+        },
         Body::Status { commit },
         Body::Ask { from: slot },
         Body::Learn { commit },
     ]
-    .map(|body| single::Message { ballot: ballot(1), quorums: quorums(), body })
+    .map(|body| single::Message {
+        ballot: ballot(1),
+        quorums: quorums(),
+        body,
+    })
     .to_vec()
 }
 
@@ -71,9 +139,15 @@ fn register_messages() -> Vec<register::Message> {
     let mut state = State::default();
     state.version = 0x11;
     state.value = Some(Bytes::from_static(b"value"));
-    let accepted = Some(Accepted { ballot: ballot(2), state: state.clone() });
+    let accepted = Some(Accepted {
+        ballot: ballot(2),
+        state: state.clone(),
+    });
     let (asked, known) = (StoreId(0x44), StoreId(0x55));
-    let cell = Cell { promised: ballot(3), accepted: None };
+    let cell = Cell {
+        promised: ballot(3),
+        accepted: None,
+    };
     [
         Body::Prepare,
         Body::Promise(accepted),
@@ -92,7 +166,11 @@ fn register_messages() -> Vec<register::Message> {
             cells: vec![(Bytes::from_static(b"a"), cell)],
         },
     ]
-    .map(|body| register::Message { key: Bytes::from_static(b"key"), ballot: ballot(1), body })
+    .map(|body| register::Message {
+        key: Bytes::from_static(b"key"),
+        ballot: ballot(1),
+        body,
+    })
     .to_vec()
 }
 

@@ -4,12 +4,22 @@ use quorate_paxos::{MultiPaxos, MultiPaxosConfig, Paxos, PaxosConfig};
 use testkit::protocol::properties::schedules::{Odds, Plan, check_all_properties};
 
 /// Aggressive fault rates: most of the time, some links are cut.
-const ODDS: Odds = Odds { crash: 100, stay_down: 33, split: 10, cut: 75 };
+const ODDS: Odds = Odds {
+    crash: 100,
+    stay_down: 33,
+    split: 10,
+    cut: 75,
+};
 
 /// Returns the phase 1 and phase 2 quorum sizes: flexible quorums for even seeds with more than 3 voters, and majorities otherwise.
 fn quorums(plan: Plan) -> (Option<usize>, Option<usize>) {
-    let flexible = plan.voters.filter(|voters| *voters > 3 && plan.seed.is_multiple_of(2));
-    (flexible.map(|voters| voters as usize - 1), flexible.map(|_| 2))
+    let flexible = plan
+        .voters
+        .filter(|voters| *voters > 3 && plan.seed.is_multiple_of(2));
+    (
+        flexible.map(|voters| voters as usize - 1),
+        flexible.map(|_| 2),
+    )
 }
 
 #[test]
@@ -30,6 +40,8 @@ fn multi_paxos_random_schedules_keep_invariants_and_converge() {
 fn leaderless_random_schedules_keep_invariants_and_converge() {
     check_all_properties::<Paxos>(ODDS, |plan| {
         let (promises, acceptances) = quorums(plan);
-        PaxosConfig::default().phase_1_quorum(promises).phase_2_quorum(acceptances)
+        PaxosConfig::default()
+            .phase_1_quorum(promises)
+            .phase_2_quorum(acceptances)
     });
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use consensus_api::{
-    After, Batch, Effects, Entry, Index, LogSummary, Membership, NodeId, Op, Outgoing, StoreId, Time,
-    WriteSeq,
+    After, Batch, Effects, Entry, Index, LogSummary, Membership, NodeId, Op, Outgoing, StoreId,
+    Time, WriteSeq,
 };
 use quorate_paxos::register::{Message, Registers, Timeouts};
 
@@ -42,8 +42,12 @@ impl Member {
         seed: u64,
     ) -> Self {
         let (node, summary, now) = (NodeId(index as u64 + 1), LogSummary::default(), Time(0));
-        let core =
-            Registers::recover((node, store), voters(cluster_size), (&summary, &[]), (timeouts, now, seed));
+        let core = Registers::recover(
+            (node, store),
+            voters(cluster_size),
+            (&summary, &[]),
+            (timeouts, now, seed),
+        );
         Self {
             core: core.expect("an empty journal is valid"),
             effects: Effects::new(),
@@ -63,9 +67,17 @@ impl Member {
     pub(crate) fn restart(&mut self, seed: u64) {
         (self.held, self.pending, self.effects) = (Vec::new(), Vec::new(), Effects::new());
         let entries: Vec<Entry> = self.disk.values().cloned().collect();
-        let (journal, start) = ((&self.summary, &entries[..]), (self.timeouts, self.now, seed));
-        self.core = Registers::recover((self.node, self.store), voters(self.cluster_size), journal, start)
-            .expect("the journal is valid");
+        let (journal, start) = (
+            (&self.summary, &entries[..]),
+            (self.timeouts, self.now, seed),
+        );
+        self.core = Registers::recover(
+            (self.node, self.store),
+            voters(self.cluster_size),
+            journal,
+            start,
+        )
+        .expect("the journal is valid");
     }
 
     /// Makes the oldest pending write durable, and reports that to the state machine. Returns `false` if no write is pending.
@@ -91,7 +103,10 @@ impl Member {
     /// wait for a write is dropped if [`Registers::still_true`] rejects it.
     pub(crate) fn execute_effects(&mut self) -> Vec<Outgoing<Message>> {
         self.pending.extend(self.effects.take_batch());
-        let first_pending = self.pending.first().map_or(WriteSeq(u64::MAX), |(seq, _)| *seq);
+        let first_pending = self
+            .pending
+            .first()
+            .map_or(WriteSeq(u64::MAX), |(seq, _)| *seq);
         let (mut sends, mut already_durable) = (Vec::new(), Vec::new());
         for outgoing in self.effects.sends.drain(..) {
             match outgoing.after {
@@ -101,8 +116,10 @@ impl Member {
             }
         }
         self.effects.clear();
-        let released =
-            self.held.extract_if(.., |(seq, _)| *seq < first_pending).map(|(_, outgoing)| outgoing);
+        let released = self
+            .held
+            .extract_if(.., |(seq, _)| *seq < first_pending)
+            .map(|(_, outgoing)| outgoing);
         sends.extend(released.filter(|outgoing| self.core.still_true(&outgoing.message)));
         sends.append(&mut already_durable);
         sends

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::{Engine, EntryKind, Membership, MembershipChange, NodeId, Outcome, Role, StoreId, Time};
+use consensus_api::{
+    Engine, EntryKind, Membership, MembershipChange, NodeId, Outcome, Role, StoreId, Time,
+};
 use quorate_raft::RaftConfig;
 use testkit::protocol::{timing, voters};
 
@@ -14,8 +16,13 @@ const LONG: Duration = Duration::from_secs(3);
 
 /// Returns the memberships that were committed, in order.
 fn committed_memberships(cluster: &Cluster) -> Vec<Membership> {
-    let entries = cluster.committed.values().filter(|entry| entry.kind == EntryKind::Membership);
-    entries.map(|entry| Membership::decode(&entry.body).expect("the entry holds a membership")).collect()
+    let entries = cluster
+        .committed
+        .values()
+        .filter(|entry| entry.kind == EntryKind::Membership);
+    entries
+        .map(|entry| Membership::decode(&entry.body).expect("the entry holds a membership"))
+        .collect()
 }
 
 /// Returns a cluster of `voters` voters led by node 1, plus `joining` nodes that are not yet members.
@@ -36,13 +43,23 @@ fn cluster_grows_from_1_to_5_and_shrinks_under_load() {
             cluster.propose(1);
             cluster.run(Duration::from_millis(100));
         }
-        assert!(cluster.is_completed(1, change), "{ids:?}: {:?}", cluster.outcomes(1, change));
+        assert!(
+            cluster.is_completed(1, change),
+            "{ids:?}: {:?}",
+            cluster.outcomes(1, change)
+        );
         for id in ids {
-            assert_eq!((&cluster.voters(*id)[..], cluster.commit(*id)), (ids, cluster.last(1)));
+            assert_eq!(
+                (&cluster.voters(*id)[..], cluster.commit(*id)),
+                (ids, cluster.last(1))
+            );
         }
     }
     let committed = committed_memberships(&cluster);
-    let joint = committed.iter().filter(|membership| membership.is_joint()).count();
+    let joint = committed
+        .iter()
+        .filter(|membership| membership.is_joint())
+        .count();
     assert_eq!(
         (joint, committed.len()),
         (4, 10),
@@ -62,7 +79,11 @@ fn stalled_learner_fails_change_after_catch_up_timeout() {
     cluster.run(Duration::from_secs(58));
     assert_eq!(cluster.outcomes(1, change).len(), 1);
     cluster.run(Duration::from_secs(4));
-    assert!(cluster.refusal(1, change).contains("node 2 did not catch up"));
+    assert!(
+        cluster
+            .refusal(1, change)
+            .contains("node 2 did not catch up")
+    );
 }
 
 /// raft-dev t4xj6dJTP6E, hashicorp raft.go:658: a leader must not change the membership before its first commit. An earlier leader's
@@ -83,7 +104,11 @@ fn change_before_first_commit_of_term_is_rejected() {
     }
     assert_eq!(cluster.role(2), Role::Leader);
     let early = cluster.change(2, &[2, 3, 4], &[]);
-    assert!(cluster.refusal(2, early).contains("yet to commit the first entry of its term"));
+    assert!(
+        cluster
+            .refusal(2, early)
+            .contains("yet to commit the first entry of its term")
+    );
     cluster.run(LONG);
     let removal = cluster.change(2, &[2, 3, 4], &[]);
     cluster.run(LONG);
@@ -95,9 +120,13 @@ fn change_before_first_commit_of_term_is_rejected() {
     );
     cluster.run(LONG);
     assert!(!cluster.is_completed(2, lost));
-    let is_never_committed =
-        committed_memberships(&cluster).iter().all(|membership| !membership.contains(NodeId(5)));
-    assert!(is_never_committed, "the change of term 1 must never be committed");
+    let is_never_committed = committed_memberships(&cluster)
+        .iter()
+        .all(|membership| !membership.contains(NodeId(5)));
+    assert!(
+        is_never_committed,
+        "the change of term 1 must never be committed"
+    );
 }
 
 /// raft-rs#83, etcd-io/raft#83; thesis, section 4.2.2: a leader that removes itself completes the change without counting itself,
@@ -106,17 +135,31 @@ fn change_before_first_commit_of_term_is_rejected() {
 fn leader_removing_itself_transfers_and_never_leads_again() {
     let mut cluster = Cluster::led(3);
     let change = cluster.change(1, &[2, 3], &[]);
-    let before: Vec<Time> = cluster.ids().into_iter().map(|id| cluster.member(id).now).collect();
+    let before: Vec<Time> = cluster
+        .ids()
+        .into_iter()
+        .map(|id| cluster.member(id).now)
+        .collect();
     cluster.settle();
     assert!(cluster.is_completed(1, change));
     let leader = cluster.leader().expect("no member waited for a timeout");
     assert_ne!(leader, 1);
-    let after: Vec<Time> = cluster.ids().into_iter().map(|id| cluster.member(id).now).collect();
+    let after: Vec<Time> = cluster
+        .ids()
+        .into_iter()
+        .map(|id| cluster.member(id).now)
+        .collect();
     assert_eq!(before, after);
-    assert_eq!((cluster.role(1), cluster.engine(1).deadline()), (Role::Learner, Time::MAX));
+    assert_eq!(
+        (cluster.role(1), cluster.engine(1).deadline()),
+        (Role::Learner, Time::MAX)
+    );
     let term = cluster.round(leader);
     cluster.run(Duration::from_secs(10));
-    assert_eq!((cluster.leader(), cluster.round(leader)), (Some(leader), term));
+    assert_eq!(
+        (cluster.leader(), cluster.round(leader)),
+        (Some(leader), term)
+    );
 }
 
 /// A removed leader steps down even if its leadership transfer fails.
@@ -144,11 +187,25 @@ fn removed_member_reconnecting_does_not_disrupt_leader() {
     cluster.run_without(LONG, &[3]);
     assert!(cluster.is_completed(1, change));
     let term = cluster.round(1);
-    assert_eq!(cluster.voters(3), [1, 2, 3], "node 3 has not learned of its removal");
+    assert_eq!(
+        cluster.voters(3),
+        [1, 2, 3],
+        "node 3 has not learned of its removal"
+    );
     cluster.run(Duration::from_secs(20));
-    assert_eq!((cluster.leader(), cluster.round(1), cluster.round(2)), (Some(1), term, term));
+    assert_eq!(
+        (cluster.leader(), cluster.round(1), cluster.round(2)),
+        (Some(1), term, term)
+    );
     for to in 1..=2 {
-        inject(&mut cluster, 3, to, term + 9, vote_request(false, 99, 99), &[]);
+        inject(
+            &mut cluster,
+            3,
+            to,
+            term + 9,
+            vote_request(false, 99, 99),
+            &[],
+        );
     }
     assert_eq!((cluster.leader(), cluster.round(1)), (Some(1), term));
 }
@@ -162,7 +219,11 @@ fn member_readded_with_empty_disk_receives_whole_log() {
     for learners in [&[][..], &[3]] {
         let change = cluster.change(1, &[1, 2], learners);
         cluster.settle_without(&[3]);
-        assert!(cluster.is_completed(1, change), "{:?}", cluster.outcomes(1, change));
+        assert!(
+            cluster.is_completed(1, change),
+            "{:?}",
+            cluster.outcomes(1, change)
+        );
     }
     cluster.join(3);
     cluster.run(LONG);
@@ -176,13 +237,23 @@ fn removed_member_learns_of_removal_and_stops_campaigning() {
     let change = cluster.change(1, &[1, 2], &[]);
     cluster.run(LONG);
     assert!(cluster.is_completed(1, change));
-    assert_eq!((cluster.voters(3), cluster.role(3)), (vec![1, 2], Role::Learner));
-    assert_eq!(cluster.commit(3), cluster.commit(1), "node 3 learns that its removal is committed");
+    assert_eq!(
+        (cluster.voters(3), cluster.role(3)),
+        (vec![1, 2], Role::Learner)
+    );
+    assert_eq!(
+        cluster.commit(3),
+        cluster.commit(1),
+        "node 3 learns that its removal is committed"
+    );
     assert_eq!(cluster.engine(3).deadline(), Time::MAX);
     cluster.drop_all();
     cluster.run(LONG);
     cluster.fire(1);
-    assert!(cluster.packets.iter().all(|packet| packet.to != 3), "node 3 is sent nothing more");
+    assert!(
+        cluster.packets.iter().all(|packet| packet.to != 3),
+        "node 3 is sent nothing more"
+    );
 }
 
 /// etcd bd3c759, #12136: whichever leaders are elected during a change, the joint membership is left exactly once.
@@ -200,11 +271,20 @@ fn joint_membership_across_leaders_is_left_exactly_once() {
         cluster.restart(1);
         cluster.run(3 * timing().election_timeout_max);
         let leader = cluster.leader().expect("a leader is elected");
-        assert!(!cluster.engine(leader).membership().is_joint(), "stopped after {stop_after}");
+        assert!(
+            !cluster.engine(leader).membership().is_joint(),
+            "stopped after {stop_after}"
+        );
         let committed = committed_memberships(&cluster);
-        let joint = committed.iter().filter(|membership| membership.is_joint()).count();
-        let left =
-            committed.iter().filter(|membership| membership.voters() == nodes([1, 4, 5])).count() - joint;
+        let joint = committed
+            .iter()
+            .filter(|membership| membership.is_joint())
+            .count();
+        let left = committed
+            .iter()
+            .filter(|membership| membership.voters() == nodes([1, 4, 5]))
+            .count()
+            - joint;
         assert_eq!(left, joint, "stopped after {stop_after}: {committed:?}");
     }
 }
@@ -223,19 +303,27 @@ fn member_removed_by_uncommitted_entry_can_be_elected() {
     }
     // The entry that ends the joint membership reaches only node 3, which it removes.
     cluster.settle_without(&[2, 4]);
-    assert_eq!((cluster.voters(3), cluster.engine(2).membership().is_joint()), (vec![2, 4], true));
+    assert_eq!(
+        (cluster.voters(3), cluster.engine(2).membership().is_joint()),
+        (vec![2, 4], true)
+    );
     cluster.crash(1);
     cluster.run(6 * timing().election_timeout_max);
-    let leader = cluster.leader().expect("node 3 was elected and transferred leadership");
-    assert_eq!((cluster.voters(leader), cluster.commit(leader)), (vec![2, 4], cluster.last(leader)));
+    let leader = cluster
+        .leader()
+        .expect("node 3 was elected and transferred leadership");
+    assert_eq!(
+        (cluster.voters(leader), cluster.commit(leader)),
+        (vec![2, 4], cluster.last(leader))
+    );
     assert!(matches!(leader, 2 | 4));
 }
 
 /// raft-rs#416, etcd e515a67: a member that restarts from a snapshot in the middle of a change completes it.
 #[test]
 fn change_resumes_from_snapshot_with_joint_membership() {
-    let joint =
-        Membership::new(nodes([1, 2]), nodes([1, 2, 3]), nodes([3])).expect("the membership is valid");
+    let joint = Membership::new(nodes([1, 2]), nodes([1, 2, 3]), nodes([3]))
+        .expect("the membership is valid");
     let mut cluster = Cluster::with_members(joint.clone(), 1);
     for id in 1..=3 {
         let image = crate::logs::log_of(10, 1, &[], &joint);
@@ -244,7 +332,11 @@ fn change_resumes_from_snapshot_with_joint_membership() {
     assert_eq!(cluster.engine(2).membership(), &joint);
     cluster.elect(1);
     let settled = Membership::new(nodes([1, 2]), [], nodes([3])).expect("the membership is valid");
-    assert_eq!(cluster.engine(1).membership(), &settled, "an outgoing voter may remain as a learner");
+    assert_eq!(
+        cluster.engine(1).membership(),
+        &settled,
+        "an outgoing voter may remain as a learner"
+    );
     assert_eq!(cluster.role(3), Role::Learner);
 }
 
@@ -256,35 +348,66 @@ fn learner_is_added_in_1_entry_and_roles_can_change() {
     let added = cluster.change(1, &[1, 2, 3], &[4]);
     cluster.settle();
     assert!(cluster.is_completed(1, added));
-    assert_eq!(cluster.last(1), before + 1, "no vote changes, so one entry is enough");
-    assert_eq!((cluster.role(4), cluster.commit(4)), (Role::Learner, cluster.commit(1)));
+    assert_eq!(
+        cluster.last(1),
+        before + 1,
+        "no vote changes, so one entry is enough"
+    );
+    assert_eq!(
+        (cluster.role(4), cluster.commit(4)),
+        (Role::Learner, cluster.commit(1))
+    );
     let demoted = cluster.change(1, &[1, 2], &[3, 4]);
     cluster.settle();
     assert!(cluster.is_completed(1, demoted));
-    assert_eq!((cluster.role(3), cluster.voters(4)), (Role::Learner, vec![1, 2]));
+    assert_eq!(
+        (cluster.role(3), cluster.voters(4)),
+        (Role::Learner, vec![1, 2])
+    );
     let promoted = cluster.change(1, &[1, 2, 4], &[3]);
     cluster.settle();
-    assert!(cluster.is_completed(1, promoted), "a learner that is up to date votes at once");
+    assert!(
+        cluster.is_completed(1, promoted),
+        "a learner that is up to date votes at once"
+    );
 }
 
 /// Addresses and stores follow their members through changes. Changing only an address or store needs no joint membership.
 #[test]
 fn addresses_and_stores_follow_members_through_changes() {
     let mut cluster = led_with_joining_nodes(3, 1);
-    let with_details = cluster.founders.clone().with_address(NodeId(2), "b:1").expect("the node is a member");
-    let with_details = with_details.with_store(NodeId(3), StoreId(9)).expect("the node is a member");
+    let with_details = cluster
+        .founders
+        .clone()
+        .with_address(NodeId(2), "b:1")
+        .expect("the node is a member");
+    let with_details = with_details
+        .with_store(NodeId(3), StoreId(9))
+        .expect("the node is a member");
     let before = cluster.last(1);
     let change = cluster.change_to(1, with_details.clone());
     cluster.settle();
     assert!(cluster.is_completed(1, change));
-    assert_eq!((cluster.last(1), cluster.engine(3).membership()), (before + 1, &with_details));
-    let target = voters([1, 2, 4]).with_address(NodeId(4), "d:1").expect("the node is a member");
+    assert_eq!(
+        (cluster.last(1), cluster.engine(3).membership()),
+        (before + 1, &with_details)
+    );
+    let target = voters([1, 2, 4])
+        .with_address(NodeId(4), "d:1")
+        .expect("the node is a member");
     let change = cluster.change_to(1, target);
     cluster.run(LONG);
     assert!(cluster.is_completed(1, change));
     let membership = cluster.engine(4).membership();
-    assert_eq!((membership.address(NodeId(4)), membership.address(NodeId(2))), (Some("d:1"), Some("b:1")));
-    assert_eq!(membership.store(NodeId(3)), None, "the store was removed with its member");
+    assert_eq!(
+        (membership.address(NodeId(4)), membership.address(NodeId(2))),
+        (Some("d:1"), Some("b:1"))
+    );
+    assert_eq!(
+        membership.store(NodeId(3)),
+        None,
+        "the store was removed with its member"
+    );
 }
 
 /// A learner that needs a snapshot receives the snapshot before it is promoted.
@@ -300,7 +423,11 @@ fn learner_behind_compaction_catches_up_by_snapshot() {
             cluster.carry_snapshot(1, 2);
         }
     }
-    assert!(cluster.is_completed(1, change), "{:?}", cluster.outcomes(1, change));
+    assert!(
+        cluster.is_completed(1, change),
+        "{:?}",
+        cluster.outcomes(1, change)
+    );
     assert_eq!(cluster.commit(2), cluster.commit(1));
 }
 
@@ -313,7 +440,11 @@ fn pending_read_completes_when_quorum_shrinks() {
     let change = cluster.change(1, &[1], &[]);
     // Nodes 3 and 4 acknowledge entries, but nothing that confirms the read comes from node 4.
     cluster.run_without(Duration::from_millis(60), &[4]);
-    assert!(cluster.is_completed(1, change), "{:?}", cluster.outcomes(1, change));
+    assert!(
+        cluster.is_completed(1, change),
+        "{:?}",
+        cluster.outcomes(1, change)
+    );
     assert!(matches!(cluster.answer(1, 1), Some(Ok(_))));
     assert_eq!(cluster.voters(1), [1]);
     assert_eq!(cluster.last(1), cluster.commit(1));
@@ -324,7 +455,10 @@ fn pending_read_completes_when_quorum_shrinks() {
 fn joining_node_never_campaigns() {
     let mut cluster = Cluster::new(1);
     cluster.join(2);
-    assert_eq!((cluster.role(2), cluster.engine(2).deadline()), (Role::Learner, Time::MAX));
+    assert_eq!(
+        (cluster.role(2), cluster.engine(2).deadline()),
+        (Role::Learner, Time::MAX)
+    );
     cluster.run_without(Duration::from_secs(10), &[1]);
     assert_eq!((cluster.role(2), cluster.round(2)), (Role::Learner, 0));
 }
@@ -332,9 +466,10 @@ fn joining_node_never_campaigns() {
 /// The node retries a request only if the change in progress is about to complete.
 #[test]
 fn change_during_other_change_is_rejected() {
-    for (voters, learners, refusal) in
-        [(&[1, 2, 3][..], &[4][..], MembershipChange::ENDING), (&[1, 2], &[], MembershipChange::IN_PROGRESS)]
-    {
+    for (voters, learners, refusal) in [
+        (&[1, 2, 3][..], &[4][..], MembershipChange::ENDING),
+        (&[1, 2], &[], MembershipChange::IN_PROGRESS),
+    ] {
         let mut cluster = Cluster::led(3);
         cluster.join(4);
         let first = cluster.change(1, voters, learners);

@@ -31,14 +31,32 @@ fn earlier_term_entry_commits_only_with_current_term_entry() {
     cluster.drop_all();
     // Node 1 replicates its entry of term 2 to node 3, so that a majority has the entry.
     let append = append(1, generation_of(1), 0);
-    inject(&mut cluster, 1, 3, 4, append, &[Entry::noop(generation_of(2), Index(2))]);
+    inject(
+        &mut cluster,
+        1,
+        3,
+        4,
+        append,
+        &[Entry::noop(generation_of(2), Index(2))],
+    );
     cluster.complete_writes(3);
-    inject(&mut cluster, 1, 2, 4, append, &[Entry::noop(generation_of(2), Index(2))]);
+    inject(
+        &mut cluster,
+        1,
+        2,
+        4,
+        append,
+        &[Entry::noop(generation_of(2), Index(2))],
+    );
     cluster.complete_writes(2);
     cluster.deliver_only(|packet| packet.to == 1);
     let holders = [1, 2, 3].map(|id| cluster.rounds(id).get(1).copied());
     assert_eq!(holders, [Some(2); 3]);
-    assert_eq!(cluster.commit(1), 0, "three of five hold the entry of term 2, and it is not committed");
+    assert_eq!(
+        cluster.commit(1),
+        0,
+        "three of five hold the entry of term 2, and it is not committed"
+    );
     // Once an entry of term 4 is on a majority, both entries are committed.
     cluster.run_without(Duration::from_millis(500), &[5]);
     assert_eq!(cluster.commit(1), 3);
@@ -61,18 +79,56 @@ fn stale_suffix_is_not_committed_by_empty_append() {
     start_with_log(&mut cluster, 3, 0, 2, &[1, 1, 1, 2, 2, 2, 2, 2, 2]);
     let generation = Generation::new(3, NodeId(1));
     let (commit, round) = (Index(9), ReadRound(0));
-    let append = Body::Append { prev: Index(3), prev_generation: generation_of(1), commit, round };
+    let append = Body::Append {
+        prev: Index(3),
+        prev_generation: generation_of(1),
+        commit,
+        round,
+    };
     inject(&mut cluster, 1, 3, 3, append, &[]);
-    assert_eq!(cluster.commit(3), 3, "the message proves a match only up to index 3");
-    inject(&mut cluster, 1, 3, 3, Body::Heartbeat { commit, commit_generation: generation, round }, &[]);
-    inject(&mut cluster, 1, 3, 3, Body::Commit { commit, commit_generation: generation }, &[]);
-    assert_eq!(cluster.commit(3), 3, "the follower's entry 9 is not the committed entry");
+    assert_eq!(
+        cluster.commit(3),
+        3,
+        "the message proves a match only up to index 3"
+    );
     inject(
         &mut cluster,
         1,
         3,
         3,
-        Body::Heartbeat { commit, commit_generation: generation_of(2), round },
+        Body::Heartbeat {
+            commit,
+            commit_generation: generation,
+            round,
+        },
+        &[],
+    );
+    inject(
+        &mut cluster,
+        1,
+        3,
+        3,
+        Body::Commit {
+            commit,
+            commit_generation: generation,
+        },
+        &[],
+    );
+    assert_eq!(
+        cluster.commit(3),
+        3,
+        "the follower's entry 9 is not the committed entry"
+    );
+    inject(
+        &mut cluster,
+        1,
+        3,
+        3,
+        Body::Heartbeat {
+            commit,
+            commit_generation: generation_of(2),
+            round,
+        },
         &[],
     );
     assert_eq!(cluster.commit(3), 9);
@@ -83,10 +139,23 @@ fn stale_suffix_is_not_committed_by_empty_append() {
 fn acknowledgement_excludes_entries_that_were_not_sent() {
     let mut cluster = Cluster::new(3);
     start_with_log(&mut cluster, 3, 0, 2, &[1, 1, 2, 2, 2]);
-    inject(&mut cluster, 1, 3, 3, append(1, generation_of(1), 1), &[Entry::noop(generation_of(1), Index(2))]);
+    inject(
+        &mut cluster,
+        1,
+        3,
+        3,
+        append(1, generation_of(1), 1),
+        &[Entry::noop(generation_of(1), Index(2))],
+    );
     cluster.complete_writes(3);
     let sent = cluster.take(|packet| packet.from == 3);
-    assert!(matches!(sent[0].message.body, Body::Accepted { matched: Index(2), .. }));
+    assert!(matches!(
+        sent[0].message.body,
+        Body::Accepted {
+            matched: Index(2),
+            ..
+        }
+    ));
     assert_eq!(cluster.last(3), 5, "entries that do not conflict stay");
 }
 
@@ -103,8 +172,22 @@ fn commit_index_reaches_followers_before_next_heartbeat() {
 fn append_conflicting_with_committed_entry_is_fatal() {
     let mut cluster = Cluster::led(3);
     let conflicting = Generation::new(9, NodeId(2));
-    inject(&mut cluster, 2, 3, 9, append(0, Generation::ZERO, 1), &[Entry::noop(conflicting, Index(1))]);
-    let fatal = cluster.member(3).fatal.clone().expect("the engine reports a fatal error");
-    assert!(fatal.contains("another entry 1 than the one committed here"), "{fatal}");
+    inject(
+        &mut cluster,
+        2,
+        3,
+        9,
+        append(0, Generation::ZERO, 1),
+        &[Entry::noop(conflicting, Index(1))],
+    );
+    let fatal = cluster
+        .member(3)
+        .fatal
+        .clone()
+        .expect("the engine reports a fatal error");
+    assert!(
+        fatal.contains("another entry 1 than the one committed here"),
+        "{fatal}"
+    );
     assert_eq!(cluster.rounds(3), [1]);
 }

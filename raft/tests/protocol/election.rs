@@ -16,20 +16,30 @@ pub(crate) fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
 
 pub(crate) fn vote_request(pre: bool, last: u64, last_term: u64) -> Body {
     let candidacy = if pre { Candidacy::Pre } else { Candidacy::Open };
-    Body::RequestVote { candidacy, last: Index(last), last_term: Term(last_term) }
+    Body::RequestVote {
+        candidacy,
+        last: Index(last),
+        last_term: Term(last_term),
+    }
 }
 
 /// Completes the writes of the member `from`, and returns whether it has granted a vote.
 pub(crate) fn granted(cluster: &mut Cluster, from: u64) -> bool {
     cluster.complete_writes(from);
-    !cluster.take(|packet| packet.from == from && is_granted_vote(packet)).is_empty()
+    !cluster
+        .take(|packet| packet.from == from && is_granted_vote(packet))
+        .is_empty()
 }
 
 #[test]
 fn sole_voter_is_elected_immediately() {
     let mut cluster = Cluster::new(1);
     cluster.fire(1);
-    assert_eq!(cluster.member(1).now, Time(1_000_000_000), "there is no other voter to wait for");
+    assert_eq!(
+        cluster.member(1).now,
+        Time(1_000_000_000),
+        "there is no other voter to wait for"
+    );
     assert_eq!(cluster.role(1), Role::Candidate);
     cluster.settle();
     assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Leader, 1));
@@ -43,7 +53,10 @@ fn election_with_5_voters_yields_stable_leader() {
     let leader = cluster.leader().expect("a leader is elected");
     let term = cluster.round(leader);
     cluster.run(Duration::from_secs(20));
-    assert_eq!((cluster.leader(), cluster.round(leader)), (Some(leader), term));
+    assert_eq!(
+        (cluster.leader(), cluster.round(leader)),
+        (Some(leader), term)
+    );
     for id in 1..=5 {
         assert_eq!(cluster.engine(id).standing().leader, Some(NodeId(leader)));
     }
@@ -117,7 +130,14 @@ fn only_electable_follower_campaigns_after_peer_pre_vote() {
             cluster.member_mut(2).now = Time(cluster.engine(2).deadline().0 - 1);
         }
         cluster.settle();
-        assert_eq!(cluster.role(2), if is_leader_silent { Role::Leader } else { Role::Follower });
+        assert_eq!(
+            cluster.role(2),
+            if is_leader_silent {
+                Role::Leader
+            } else {
+                Role::Follower
+            }
+        );
     }
 }
 
@@ -131,7 +151,10 @@ fn follower_rejecting_appends_does_not_campaign() {
         inject(&mut cluster, 1, 3, 1, append, &[]);
         assert!(cluster.engine(3).deadline() > cluster.member(3).now);
     }
-    assert_eq!((cluster.role(3), cluster.round(3), cluster.commit(3)), (Role::Follower, 1, 1));
+    assert_eq!(
+        (cluster.role(3), cluster.round(3), cluster.commit(3)),
+        (Role::Follower, 1, 1)
+    );
 }
 
 /// hashicorp/raft#477, jraft 1.2.4; thesis, section 4.2.3: messages from a non-member are ignored while the leader is live.
@@ -141,11 +164,37 @@ fn unknown_node_with_high_term_does_not_disrupt_leader() {
     for to in 1..=3 {
         inject(&mut cluster, 9, to, 50, vote_request(true, 99, 49), &[]);
         inject(&mut cluster, 9, to, 50, vote_request(false, 99, 49), &[]);
-        inject(&mut cluster, 9, to, 50, Body::Heard { round: ReadRound(0), priority: 0 }, &[]);
-        inject(&mut cluster, 9, to, 50, Body::Vote { pre: false, granted: false }, &[]);
+        inject(
+            &mut cluster,
+            9,
+            to,
+            50,
+            Body::Heard {
+                round: ReadRound(0),
+                priority: 0,
+            },
+            &[],
+        );
+        inject(
+            &mut cluster,
+            9,
+            to,
+            50,
+            Body::Vote {
+                pre: false,
+                granted: false,
+            },
+            &[],
+        );
     }
-    assert!(cluster.packets.is_empty(), "the unknown node gets no response");
-    assert_eq!((cluster.role(1), [1, 2, 3].map(|id| cluster.round(id))), (Role::Leader, [1; 3]));
+    assert!(
+        cluster.packets.is_empty(),
+        "the unknown node gets no response"
+    );
+    assert_eq!(
+        (cluster.role(1), [1, 2, 3].map(|id| cluster.round(id))),
+        (Role::Leader, [1; 3])
+    );
 }
 
 /// NuRaft#531: 2 leaders in a term mean that a member voted twice. The engine stops instead of choosing a leader.
@@ -155,7 +204,11 @@ fn second_leader_in_same_term_is_fatal_without_panic() {
     for to in 1..=2 {
         assert_eq!(cluster.member(to).fatal, None);
         inject(&mut cluster, 3, to, 1, HEARTBEAT, &[]);
-        let fatal = cluster.member(to).fatal.clone().expect("the engine reports a fatal error");
+        let fatal = cluster
+            .member(to)
+            .fatal
+            .clone()
+            .expect("the engine reports a fatal error");
         assert!(fatal.contains("both claim to lead in term 1"), "{fatal}");
     }
 }
@@ -178,11 +231,28 @@ fn vote_is_granted_only_to_up_to_date_log() {
         for pre in [true, false] {
             let mut cluster = Cluster::new(3);
             start_with_log(&mut cluster, 2, 0, 3, &[1, 1, 3, 3, 3]);
-            inject(&mut cluster, 1, 2, 9, vote_request(pre, last, last_term), &[]);
+            inject(
+                &mut cluster,
+                1,
+                2,
+                9,
+                vote_request(pre, last, last_term),
+                &[],
+            );
             cluster.complete_writes(2);
-            let body = Body::Vote { pre, granted: wanted };
-            assert_eq!(cluster.packets[0].message.body, body, "term {last_term}, entry {last}");
-            assert_eq!(cluster.round(2), if pre { 3 } else { 9 }, "a pre-vote changes nothing");
+            let body = Body::Vote {
+                pre,
+                granted: wanted,
+            };
+            assert_eq!(
+                cluster.packets[0].message.body, body,
+                "term {last_term}, entry {last}"
+            );
+            assert_eq!(
+                cluster.round(2),
+                if pre { 3 } else { 9 },
+                "a pre-vote changes nothing"
+            );
         }
     }
 }
@@ -191,14 +261,21 @@ fn vote_is_granted_only_to_up_to_date_log() {
 #[test]
 fn equal_seeds_give_different_timeouts() {
     let cluster = Cluster::with_members(voters(1..=20), 0);
-    let mut deadlines: Vec<Time> =
-        cluster.ids().into_iter().map(|id| cluster.engine(id).deadline()).collect();
+    let mut deadlines: Vec<Time> = cluster
+        .ids()
+        .into_iter()
+        .map(|id| cluster.engine(id).deadline())
+        .collect();
     deadlines.sort_unstable();
     deadlines.dedup();
     assert!(deadlines.len() >= 19);
     let start = Time(1_000_000_000);
     let (soonest, latest) = (start, start + timing().election_timeout_max);
-    assert!(deadlines.iter().all(|deadline| *deadline >= soonest && *deadline <= latest));
+    assert!(
+        deadlines
+            .iter()
+            .all(|deadline| *deadline >= soonest && *deadline <= latest)
+    );
 }
 
 /// MicroRaft e34e831: the term never wraps around.
@@ -209,8 +286,18 @@ fn term_overflow_stops_engine() {
     image.write([hard_state(u64::MAX, None)].into_iter().collect());
     cluster.add(1, image);
     cluster.fire(1);
-    assert!(cluster.member(1).fatal.as_ref().is_some_and(|cause| cause.contains("exhausted")));
-    let huge = append(u64::MAX, Generation::new(u64::MAX, NodeId(u64::MAX)), u64::MAX);
+    assert!(
+        cluster
+            .member(1)
+            .fatal
+            .as_ref()
+            .is_some_and(|cause| cause.contains("exhausted"))
+    );
+    let huge = append(
+        u64::MAX,
+        Generation::new(u64::MAX, NodeId(u64::MAX)),
+        u64::MAX,
+    );
     inject(&mut cluster, 2, 3, u64::MAX, huge, &[]);
     assert_eq!(cluster.commit(3), 0);
 }
@@ -237,14 +324,44 @@ fn duplicated_vote_counts_once() {
     let mut cluster = Cluster::new(5);
     cluster.fire(1);
     for _ in 0..3 {
-        inject(&mut cluster, 2, 1, 1, Body::Vote { pre: true, granted: true }, &[]);
+        inject(
+            &mut cluster,
+            2,
+            1,
+            1,
+            Body::Vote {
+                pre: true,
+                granted: true,
+            },
+            &[],
+        );
     }
     assert_eq!(cluster.round(1), 0);
-    inject(&mut cluster, 3, 1, 1, Body::Vote { pre: true, granted: true }, &[]);
+    inject(
+        &mut cluster,
+        3,
+        1,
+        1,
+        Body::Vote {
+            pre: true,
+            granted: true,
+        },
+        &[],
+    );
     cluster.complete_writes(1);
     assert!(!cluster.take(is_vote_request).is_empty());
     for _ in 0..3 {
-        inject(&mut cluster, 2, 1, 1, Body::Vote { pre: false, granted: true }, &[]);
+        inject(
+            &mut cluster,
+            2,
+            1,
+            1,
+            Body::Vote {
+                pre: false,
+                granted: true,
+            },
+            &[],
+        );
     }
     assert_eq!(cluster.role(1), Role::Candidate);
     assert!(cluster.take(is_append).is_empty());
@@ -270,5 +387,8 @@ fn restarted_follower_does_not_disrupt_leader() {
     cluster.restart(follower);
     cluster.run_without(timing().heartbeat * 3, &[leader]);
     cluster.run(timing().heartbeat * 3);
-    assert_eq!((cluster.leader(), cluster.round(leader)), (Some(leader), term));
+    assert_eq!(
+        (cluster.leader(), cluster.round(leader)),
+        (Some(leader), term)
+    );
 }

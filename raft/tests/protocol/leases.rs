@@ -13,7 +13,8 @@ use crate::packets::{Packet, RaftSubject, inject, is_timeout_now};
 
 /// Returns a cluster of `count` voters with leases for a clock drift of 10 %. Node 1 is leader, and all followers have just responded.
 fn leased(count: u64, seed: u64) -> Cluster {
-    let mut cluster = Cluster::with_options(voters(1..=count), RaftSubject::with_leases(100_000), seed);
+    let mut cluster =
+        Cluster::with_options(voters(1..=count), RaftSubject::with_leases(100_000), seed);
     cluster.elect(1);
     cluster
 }
@@ -27,11 +28,20 @@ fn leader_after_starting_transfer_has_no_lease() {
     cluster.run_without(2 * timing().election_timeout_min, &[3]);
     assert!(cluster.refusal(1, transfer).contains("did not take over"));
     cluster.drop_all();
-    timeout_nows.iter().for_each(|packet| cluster.deliver(packet));
+    timeout_nows
+        .iter()
+        .for_each(|packet| cluster.deliver(packet));
     cluster.settle_without(&[1]);
-    assert_eq!((cluster.role(1), cluster.role(3)), (Role::Leader, Role::Leader));
+    assert_eq!(
+        (cluster.role(1), cluster.role(3)),
+        (Role::Leader, Role::Leader)
+    );
     cluster.write_without(3, 1, &[1]);
-    assert_eq!(cluster.lease_read(1, 1), None, "node 3 is the leader by now");
+    assert_eq!(
+        cluster.lease_read(1, 1),
+        None,
+        "node 3 is the leader by now"
+    );
 }
 
 #[test]
@@ -86,7 +96,13 @@ fn sole_voter_has_lease() {
 }
 
 fn is_pre_vote(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::RequestVote { candidacy: Candidacy::Pre, .. })
+    matches!(
+        packet.message.body,
+        Body::RequestVote {
+            candidacy: Candidacy::Pre,
+            ..
+        }
+    )
 }
 
 /// Nodes 2 and 3 lose contact with the leader and send each other pre-votes. Node 3 campaigns, and rejects the pre-vote of node 2 with its
@@ -125,17 +141,28 @@ fn pre_vote_rejection_with_later_term_keeps_lease_safe() {
         assert_eq!((cluster.role(3), cluster.round(3)), (Role::Candidate, 2));
         from_2.iter().for_each(|packet| cluster.deliver(packet));
         let refusal = cluster.take(|packet| packet.from == 3 && packet.to == 2);
-        while !cluster.packets.iter().any(|packet| packet.from == 1 && packet.to == 2) {
+        while !cluster
+            .packets
+            .iter()
+            .any(|packet| packet.from == 1 && packet.to == 2)
+        {
             cluster.pass(Duration::from_millis(20));
         }
         cluster.deliver_only(|packet| packet.from == 1 && packet.to == 2);
         cluster.deliver_only(|packet| packet.from == 2 && packet.to == 1);
         cluster.drop_all();
-        assert!(matches!(cluster.lease_read(1, 1), Some(Ok(_))), "node 1 has a lease");
+        assert!(
+            matches!(cluster.lease_read(1, 1), Some(Ok(_))),
+            "node 1 has a lease"
+        );
 
         refusal.iter().for_each(|packet| cluster.deliver(packet));
         cluster.settle_without(&[1]);
-        assert_eq!((cluster.round(2), cluster.role(3)), (1, Role::Candidate), "node 2 stays with its leader");
+        assert_eq!(
+            (cluster.round(2), cluster.role(3)),
+            (1, Role::Candidate),
+            "node 2 stays with its leader"
+        );
     }
     assert!(tried > 0);
 }
@@ -155,5 +182,8 @@ fn restarted_sole_voter_waits_for_removed_leaders_lease() {
     cluster.restart(2);
     assert_eq!(cluster.voters(2), [2]);
     let waits = cluster.engine(2).deadline().since(cluster.member(2).now);
-    assert!(waits >= timing().election_timeout_min, "node 2 waits only {waits:?}");
+    assert!(
+        waits >= timing().election_timeout_min,
+        "node 2 waits only {waits:?}"
+    );
 }

@@ -14,11 +14,21 @@ pub(crate) fn log_of(base: u64, term: u64, terms: &[u64], membership: &Membershi
     if base > 0 {
         let (index, generation) = (Index(base), generation_of(1));
         let membership = membership.clone();
-        ops.push(Op::SnapshotMark(SnapshotMark { index, generation, membership }));
-        ops.push(Op::Compact { upto: index, generation });
+        ops.push(Op::SnapshotMark(SnapshotMark {
+            index,
+            generation,
+            membership,
+        }));
+        ops.push(Op::Compact {
+            upto: index,
+            generation,
+        });
     }
     for (at, term) in terms.iter().enumerate() {
-        ops.push(Op::Put(Entry::noop(generation_of(*term), Index(base + 1 + at as u64))));
+        ops.push(Op::Put(Entry::noop(
+            generation_of(*term),
+            Index(base + 1 + at as u64),
+        )));
     }
     image.write(ops.into_iter().collect());
     image

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use consensus_api::{
-    Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Op, ProposalId, Role, Time,
+    Engine, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Op, ProposalId, Role,
+    Time,
 };
 use testkit::protocol::{Image, timing, voters};
 
@@ -13,8 +14,13 @@ use crate::logs::{generation_of, log_of, start_with_log};
 use crate::packets::{append, inject, is_append};
 
 fn membership_entry(generation: Generation, index: u64, membership: &Membership) -> Entry {
-    let mut entry =
-        Entry::new(EntryKind::Membership, 0, ProposalId::default(), LogTime::ZERO, membership.encode());
+    let mut entry = Entry::new(
+        EntryKind::Membership,
+        0,
+        ProposalId::default(),
+        LogTime::ZERO,
+        membership.encode(),
+    );
     (entry.generation, entry.index) = (generation, Index(index));
     entry
 }
@@ -22,18 +28,26 @@ fn membership_entry(generation: Generation, index: u64, membership: &Membership)
 /// Returns a disk in `term` whose log has an entry of term 1, followed by the uncommitted `membership`.
 fn log_with(membership: &Membership, term: u64, initial_members: &Membership) -> Image {
     let mut image = log_of(0, term, &[1], initial_members);
-    image.write([Op::Put(membership_entry(generation_of(1), 2, membership))].into_iter().collect());
+    image.write(
+        [Op::Put(membership_entry(generation_of(1), 2, membership))]
+            .into_iter()
+            .collect(),
+    );
     image
 }
 
 /// etcd#10998: a learner that has not received its promotion yet is already a voter for the members that have.
 #[test]
 fn learner_asked_for_vote_grants_it() {
-    let membership = Membership::new(nodes([1, 2]), [], nodes([3])).expect("the membership is valid");
+    let membership =
+        Membership::new(nodes([1, 2]), [], nodes([3])).expect("the membership is valid");
     let mut cluster = Cluster::with_members(membership, 1);
     assert_eq!(cluster.role(3), Role::Learner);
     inject(&mut cluster, 2, 3, 1, vote_request(true, 0, 0), &[]);
-    assert!(!cluster.packets.is_empty(), "a learner responds to a pre-vote");
+    assert!(
+        !cluster.packets.is_empty(),
+        "a learner responds to a pre-vote"
+    );
     inject(&mut cluster, 2, 3, 1, vote_request(false, 0, 0), &[]);
     assert!(granted(&mut cluster, 3));
 }
@@ -41,9 +55,14 @@ fn learner_asked_for_vote_grants_it() {
 /// hashicorp/raft#308, #483: learners count in no quorum, whether for elections, commits or reads.
 #[test]
 fn learners_count_in_no_quorum_and_never_campaign() {
-    let membership = Membership::new(nodes([1, 2, 3]), [], nodes([4, 5])).expect("the membership is valid");
+    let membership =
+        Membership::new(nodes([1, 2, 3]), [], nodes([4, 5])).expect("the membership is valid");
     let mut cluster = Cluster::with_members(membership, 1);
-    assert_eq!(cluster.engine(4).deadline(), Time::MAX, "a learner never campaigns");
+    assert_eq!(
+        cluster.engine(4).deadline(),
+        Time::MAX,
+        "a learner never campaigns"
+    );
     cluster.elect(1);
     cluster.write(1);
     assert_eq!(cluster.commit(5), 2, "a learner receives the log");
@@ -53,7 +72,11 @@ fn learners_count_in_no_quorum_and_never_campaign() {
     assert_eq!(cluster.last(4), 3);
     assert_eq!((cluster.commit(1), cluster.answer(1, 7)), (2, None));
     cluster.run_without(Duration::from_secs(10), &[2, 3]);
-    assert_eq!(cluster.leader(), None, "without a quorum of voters there is no leader");
+    assert_eq!(
+        cluster.leader(),
+        None,
+        "without a quorum of voters there is no leader"
+    );
 }
 
 /// NuRaft#67; thesis, section 4.1: a membership is active as soon as it is appended.
@@ -78,7 +101,8 @@ fn candidate_counts_votes_by_uncommitted_membership() {
 /// Thesis, section 4.3: under a joint membership both majorities must agree.
 #[test]
 fn joint_membership_needs_both_majorities_to_elect_and_commit() {
-    let joint = Membership::new(nodes([1, 4, 5]), nodes([1, 2, 3]), []).expect("the membership is valid");
+    let joint =
+        Membership::new(nodes([1, 4, 5]), nodes([1, 2, 3]), []).expect("the membership is valid");
     let mut cluster = Cluster::with_members(joint, 1);
     cluster.fire(1);
     cluster.settle_without(&[4, 5]);
@@ -89,7 +113,11 @@ fn joint_membership_needs_both_majorities_to_elect_and_commit() {
     }
     assert_eq!(cluster.role(1), Role::Leader);
     cluster.settle_without(&[2, 3]);
-    assert_eq!((cluster.last(4), cluster.commit(1)), (1, 0), "the old majority lacks the entry");
+    assert_eq!(
+        (cluster.last(4), cluster.commit(1)),
+        (1, 0),
+        "the old majority lacks the entry"
+    );
     cluster.run_without(Duration::from_millis(300), &[3, 5]);
     assert!(cluster.commit(1) >= 1);
 }
@@ -113,8 +141,18 @@ fn member_with_unapplied_membership_does_not_campaign() {
     let mut cluster = Cluster::new(3);
     cluster.applying = false;
     let generation = Generation::new(1, NodeId(1));
-    let entries = [Entry::noop(generation, Index(1)), membership_entry(generation, 2, &cluster.founders)];
-    inject(&mut cluster, 1, 2, 1, append(0, Generation::ZERO, 2), &entries);
+    let entries = [
+        Entry::noop(generation, Index(1)),
+        membership_entry(generation, 2, &cluster.founders),
+    ];
+    inject(
+        &mut cluster,
+        1,
+        2,
+        1,
+        append(0, Generation::ZERO, 2),
+        &entries,
+    );
     cluster.complete_writes(2);
     cluster.drop_all();
     cluster.fire(2);

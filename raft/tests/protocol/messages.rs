@@ -5,21 +5,54 @@ use quorate_raft::{Body, Candidacy, Message, Term};
 use testkit::protocol::properties::messages::{assert_golden_bytes, assert_strict_decoding};
 
 fn one_of_each() -> Vec<Message> {
-    let (index, round, commit_generation) =
-        (Index(1 << 40), ReadRound(7), Generation::new(3, NodeId(1 << 60)));
+    let (index, round, commit_generation) = (
+        Index(1 << 40),
+        ReadRound(7),
+        Generation::new(3, NodeId(1 << 60)),
+    );
     let prev_generation = commit_generation;
     [
-        Body::RequestVote { candidacy: Candidacy::Handed, last: index, last_term: Term(9) },
-        Body::Vote { pre: false, granted: true },
-        Body::Append { prev: index, prev_generation, commit: Index(5), round },
-        Body::Accepted { matched: index, round },
-        Body::Rejected { prev: index, hint: Index(4), hint_term: Term(2), round },
-        Body::Heartbeat { commit: index, commit_generation, round },
+        Body::RequestVote {
+            candidacy: Candidacy::Handed,
+            last: index,
+            last_term: Term(9),
+        },
+        Body::Vote {
+            pre: false,
+            granted: true,
+        },
+        Body::Append {
+            prev: index,
+            prev_generation,
+            commit: Index(5),
+            round,
+        },
+        Body::Accepted {
+            matched: index,
+            round,
+        },
+        Body::Rejected {
+            prev: index,
+            hint: Index(4),
+            hint_term: Term(2),
+            round,
+        },
+        Body::Heartbeat {
+            commit: index,
+            commit_generation,
+            round,
+        },
         Body::Heard { round, priority: 3 },
-        Body::Commit { commit: index, commit_generation },
+        Body::Commit {
+            commit: index,
+            commit_generation,
+        },
         Body::TimeoutNow,
     ]
-    .map(|body| Message { term: Term(u64::MAX - 1), body })
+    .map(|body| Message {
+        term: Term(u64::MAX - 1),
+        body,
+    })
     .to_vec()
 }
 

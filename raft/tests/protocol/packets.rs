@@ -30,19 +30,42 @@ impl Subject for RaftSubject {
 }
 
 /// Delivers a message to the member `to`, as if `from` had sent it over the network.
-pub(crate) fn inject(cluster: &mut Cluster, from: u64, to: u64, term: u64, body: Body, entries: &[Entry]) {
-    let message = Message { term: Term(term), body };
-    cluster.deliver(&Packet { from, to, message, entries: entries.to_vec() });
+pub(crate) fn inject(
+    cluster: &mut Cluster,
+    from: u64,
+    to: u64,
+    term: u64,
+    body: Body,
+    entries: &[Entry],
+) {
+    let message = Message {
+        term: Term(term),
+        body,
+    };
+    cluster.deliver(&Packet {
+        from,
+        to,
+        message,
+        entries: entries.to_vec(),
+    });
 }
 
 /// Returns an append for the entries after `prev`, with the commit index `commit`.
 pub(crate) const fn append(prev: u64, prev_generation: Generation, commit: u64) -> Body {
-    Body::Append { prev: Index(prev), prev_generation, commit: Index(commit), round: ReadRound(0) }
+    Body::Append {
+        prev: Index(prev),
+        prev_generation,
+        commit: Index(commit),
+        round: ReadRound(0),
+    }
 }
 
 /// A heartbeat with the commit index 0.
-pub(crate) const HEARTBEAT: Body =
-    Body::Heartbeat { commit: Index::ZERO, commit_generation: Generation::ZERO, round: ReadRound(0) };
+pub(crate) const HEARTBEAT: Body = Body::Heartbeat {
+    commit: Index::ZERO,
+    commit_generation: Generation::ZERO,
+    round: ReadRound(0),
+};
 
 pub(crate) fn is_append(packet: &Packet) -> bool {
     matches!(packet.message.body, Body::Append { .. })
@@ -57,9 +80,21 @@ pub(crate) fn is_timeout_now(packet: &Packet) -> bool {
 }
 
 pub(crate) fn is_vote_request(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::RequestVote { candidacy: Candidacy::Open | Candidacy::Handed, .. })
+    matches!(
+        packet.message.body,
+        Body::RequestVote {
+            candidacy: Candidacy::Open | Candidacy::Handed,
+            ..
+        }
+    )
 }
 
 pub(crate) fn is_granted_vote(packet: &Packet) -> bool {
-    matches!(packet.message.body, Body::Vote { pre: false, granted: true })
+    matches!(
+        packet.message.body,
+        Body::Vote {
+            pre: false,
+            granted: true
+        }
+    )
 }

@@ -20,7 +20,9 @@ fn constrained_election_never_elects_stale_hub() {
                 star = star.and(Links::between([(3, 4)]));
             }
             let (leader, took) = cluster.until_committed(&star).expect("a leader is elected");
-            println!("engine raft, constrained, {count} members: node {leader} leads after {took:?}");
+            println!(
+                "engine raft, constrained, {count} members: node {leader} leads after {took:?}"
+            );
             let holds_the_newest = leader == 3 || (count, leader) == (5, 4);
             assert!(holds_the_newest, "the leader lacks entries: {leader}");
             // With 5 members, the election timeout elapsed before the link was restored.
@@ -35,7 +37,8 @@ fn constrained_election_never_elects_stale_hub() {
 #[test]
 fn learner_partitioned_from_leader_reports_no_leader() {
     let voters = [1, 2, 3].map(NodeId);
-    let initial_members = Membership::new(voters, [], [NodeId(4)]).expect("the membership is valid");
+    let initial_members =
+        Membership::new(voters, [], [NodeId(4)]).expect("the membership is valid");
     let mut cluster = Cluster::with_members(initial_members, 1);
     cluster.elect(1);
     cluster.run(timing().heartbeat * 2);

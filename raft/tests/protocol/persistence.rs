@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use consensus_api::{
-    Effects, Engine, Entry, Event, Generation, Index, LogSummary, NodeId, Op, Outcome, Role, StartError,
-    Time, WriteSeq,
+    Effects, Engine, Entry, Event, Generation, Index, LogSummary, NodeId, Op, Outcome, Role,
+    StartError, Time, WriteSeq,
 };
 use quorate_raft::{Body, Candidacy, Raft, Term};
 use testkit::protocol::timing;
@@ -12,8 +12,11 @@ use crate::Cluster;
 use crate::logs::{generation_of, hard_state, log_of, start_with_log};
 use crate::packets::{HEARTBEAT, append, inject, is_append, is_granted_vote, is_vote_request};
 
-const VOTE_REQUEST: Body =
-    Body::RequestVote { candidacy: Candidacy::Open, last: Index(0), last_term: Term(0) };
+const VOTE_REQUEST: Body = Body::RequestVote {
+    candidacy: Candidacy::Open,
+    last: Index(0),
+    last_term: Term(0),
+};
 
 /// jraft#1241, jraft#1243: a vote is sent only once it is durable.
 #[test]
@@ -41,9 +44,16 @@ fn vote_and_term_survive_crash_together() {
     assert_eq!(cluster.round(1), 7);
     inject(&mut cluster, 3, 1, 7, VOTE_REQUEST, &[]);
     cluster.complete_writes(1);
-    assert!(cluster.take(is_granted_vote).is_empty(), "no second vote in the term");
+    assert!(
+        cluster.take(is_granted_vote).is_empty(),
+        "no second vote in the term"
+    );
     inject(&mut cluster, 2, 1, 7, VOTE_REQUEST, &[]);
-    assert_eq!(cluster.take(is_granted_vote).len(), 1, "the same candidate is granted the vote again");
+    assert_eq!(
+        cluster.take(is_granted_vote).len(),
+        1,
+        "the same candidate is granted the vote again"
+    );
 }
 
 /// jraft#1245: a candidate requests votes, and counts its own vote, only once its own vote is durable.
@@ -57,7 +67,11 @@ fn vote_request_is_not_sent_before_own_vote_is_durable() {
     assert!(cluster.packets.is_empty());
     cluster.complete_writes(1);
     assert_eq!(cluster.take(is_vote_request).len(), 2);
-    assert_eq!(cluster.role(1), Role::Candidate, "the candidate's own vote is not a quorum");
+    assert_eq!(
+        cluster.role(1),
+        Role::Candidate,
+        "the candidate's own vote is not a quorum"
+    );
 
     let mut cluster = Cluster::new(1);
     cluster.fire(1);
@@ -89,7 +103,13 @@ fn entries_are_acknowledged_only_when_durable() {
     assert!(cluster.packets.is_empty());
     cluster.complete_writes(2);
     assert_eq!(cluster.packets.len(), 1);
-    assert!(matches!(cluster.packets[0].message.body, Body::Accepted { matched: Index(2), .. }));
+    assert!(matches!(
+        cluster.packets[0].message.body,
+        Body::Accepted {
+            matched: Index(2),
+            ..
+        }
+    ));
 }
 
 /// An acknowledgement is dropped if the term changes while it waits for the disk, because the acknowledged entries may be replaced.
@@ -113,7 +133,10 @@ fn sole_voter_commits_only_durable_entries() {
     cluster.restart(1);
     cluster.fire(1);
     cluster.settle();
-    let lost = cluster.committed.values().all(|entry| entry.proposal != proposal);
+    let lost = cluster
+        .committed
+        .values()
+        .all(|entry| entry.proposal != proposal);
     assert!(lost, "an entry that was never durable is never committed");
     cluster.propose(1);
     cluster.complete_writes(1);
@@ -148,14 +171,25 @@ fn late_completions_of_overwritten_entries_are_not_acknowledged() {
     inject(&mut cluster, 4, 1, 3, append, &[noop(3)]);
     for term in [1, 2, 2] {
         cluster.complete_write(1);
-        assert!(cluster.packets.is_empty(), "nothing of an earlier term is acknowledged");
-        let on_disk = cluster.member(1).disk.durable().entries()[&Index(12)].generation.round;
+        assert!(
+            cluster.packets.is_empty(),
+            "nothing of an earlier term is acknowledged"
+        );
+        let on_disk = cluster.member(1).disk.durable().entries()[&Index(12)]
+            .generation
+            .round;
         assert_eq!(on_disk, term);
     }
     cluster.complete_write(1);
     assert_eq!(cluster.packets.len(), 1);
     assert_eq!(cluster.packets[0].to, 4);
-    assert!(matches!(cluster.packets[0].message.body, Body::Accepted { matched: Index(12), .. }));
+    assert!(matches!(
+        cluster.packets[0].message.body,
+        Body::Accepted {
+            matched: Index(12),
+            ..
+        }
+    ));
 }
 
 /// tikv#10078: the persisted commit index could be ahead of the entries. Recovery caps the watermark at the last index.
@@ -177,7 +211,11 @@ fn restart_recovers_recent_commit_index() {
     cluster.write_many(1, 200);
     for id in 1..=3 {
         cluster.restart(id);
-        assert!(cluster.commit(id) >= 201 - 65, "node {id} restarts from {}", cluster.commit(id));
+        assert!(
+            cluster.commit(id) >= 201 - 65,
+            "node {id} restarts from {}",
+            cluster.commit(id)
+        );
     }
 }
 
@@ -187,7 +225,10 @@ fn overwritten_proposal_is_aborted() {
     let mut cluster = Cluster::led(3);
     let proposal = cluster.propose(1);
     let generation = Generation::new(1, NodeId(1));
-    assert_eq!(cluster.member(1).proposals, [(proposal, Outcome::Accepted(generation))]);
+    assert_eq!(
+        cluster.member(1).proposals,
+        [(proposal, Outcome::Accepted(generation))]
+    );
     cluster.drop_all();
     cluster.fire(2);
     cluster.member_mut(3).now = cluster.member(2).now;
@@ -195,9 +236,18 @@ fn overwritten_proposal_is_aborted() {
     assert_eq!(cluster.role(2), Role::Leader);
     cluster.propose(2);
     cluster.run(timing().heartbeat * 3);
-    let (settled, commit) = *cluster.member(1).settled.last().expect("node 1 learns of the later leader");
+    let (settled, commit) = *cluster
+        .member(1)
+        .settled
+        .last()
+        .expect("node 1 learns of the later leader");
     assert!(settled > generation && commit >= Index(2));
-    assert!(cluster.committed.values().all(|entry| entry.proposal != proposal));
+    assert!(
+        cluster
+            .committed
+            .values()
+            .all(|entry| entry.proposal != proposal)
+    );
 }
 
 /// Recovery rejects a log with holes, with decreasing terms, or with a term beyond the current term.
@@ -215,8 +265,17 @@ fn recover_invalid_log_fails_with_reason() {
         (summary_after(vec![noop(3, 5)]), "entry 4 is missing"),
         (summary_after(vec![noop(2, 4)]), "the term falls at entry 4"),
         (summary_after(vec![noop(4, 4)]), "later term than t3"),
-        (summary_after(vec![Op::HardState(Bytes::from_static(b"??"))]), "term and vote cannot be read"),
-        (summary_after(vec![Op::Compact { upto: Index(2), generation: generation_of(2) }]), "are compacted"),
+        (
+            summary_after(vec![Op::HardState(Bytes::from_static(b"??"))]),
+            "term and vote cannot be read",
+        ),
+        (
+            summary_after(vec![Op::Compact {
+                upto: Index(2),
+                generation: generation_of(2),
+            }]),
+            "are compacted",
+        ),
     ];
     let recover = |summary: &LogSummary| Raft::recover(cluster.setup(1), summary);
     for (summary, problem) in cases {
@@ -246,7 +305,11 @@ fn step_with_equal_inputs_gives_equal_effects() {
         let now = Time(cluster.member(1).now.0 + later);
         raft.step(now, Event::Propose(entry.clone()), &mut effects);
         raft.step(now, Event::Durable(WriteSeq(1)), &mut effects);
-        (fingerprint(&raft), effects.sends.clone(), effects.take_batch())
+        (
+            fingerprint(&raft),
+            effects.sends.clone(),
+            effects.take_batch(),
+        )
     };
     assert_eq!(run(0), run(0));
     assert_eq!(run(0).0, run(1_000_000).0);

@@ -34,7 +34,11 @@ fn sole_voter_serves_reads_before_and_after_restart() {
     cluster.fire(1);
     cluster.complete_write(1);
     cluster.read(1, 2);
-    assert_eq!(cluster.answer(1, 2), None, "the leader's first entry is not durable yet");
+    assert_eq!(
+        cluster.answer(1, 2),
+        None,
+        "the leader's first entry is not durable yet"
+    );
     cluster.settle();
     assert_eq!(cluster.answer(1, 2), Some(Ok(3)));
 }
@@ -57,7 +61,11 @@ fn stale_heartbeat_responses_do_not_confirm_later_read() {
     for _ in 0..3 {
         responses.iter().for_each(|packet| cluster.deliver(packet));
     }
-    assert_eq!(cluster.answer(1, 1), Some(Ok(1)), "read 1 began before the new leader's write");
+    assert_eq!(
+        cluster.answer(1, 1),
+        Some(Ok(1)),
+        "read 1 began before the new leader's write"
+    );
     assert_eq!(cluster.answer(1, 2), None);
     cluster.run(Duration::from_secs(1));
     assert_eq!(cluster.answer(1, 2), Some(Err(Refusal::NotLeader)));

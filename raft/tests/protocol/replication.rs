@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Engine, Entry, EntryKind, Event, FlowLimits, Generation, Index, Lane, Message as _, NodeId, Outcome,
-    ReadRound, Refusal, Role,
+    Engine, Entry, EntryKind, Event, FlowLimits, Generation, Index, Lane, Message as _, NodeId,
+    Outcome, ReadRound, Refusal, Role,
 };
 use quorate_raft::{Body, Term};
 use testkit::protocol::timing;
@@ -15,7 +15,11 @@ use crate::logs::{generation_of, start_with_log};
 use crate::packets::{Packet, append, inject, is_append, is_heartbeat};
 
 fn limits(frames: usize, bytes: usize) -> FlowLimits {
-    FlowLimits { inflight_frames_max: frames, inflight_bytes_max: bytes, frame_bytes_max: 1 << 20 }
+    FlowLimits {
+        inflight_frames_max: frames,
+        inflight_bytes_max: bytes,
+        frame_bytes_max: 1 << 20,
+    }
 }
 
 /// Returns a cluster of `count` voters with the flow control `limits`, led by node 1.
@@ -35,7 +39,10 @@ fn is_rejection(packet: &Packet) -> bool {
 fn proposal_is_accepted_only_by_leader() {
     let mut cluster = Cluster::led(3);
     let proposal = cluster.propose(2);
-    assert_eq!(cluster.member(2).proposals, [(proposal, Outcome::Refused(Refusal::NotLeader))]);
+    assert_eq!(
+        cluster.member(2).proposals,
+        [(proposal, Outcome::Refused(Refusal::NotLeader))]
+    );
     let proposal = cluster.propose(1);
     let accepted = Outcome::Accepted(Generation::new(1, NodeId(1)));
     assert_eq!(cluster.member(1).proposals, [(proposal, accepted)]);
@@ -47,12 +54,24 @@ fn entries_are_batched_while_window_is_full() {
     let mut cluster = limited(3, limits(2, 1 << 20));
     cluster.propose_many(1, 10);
     let frames = cluster.take(|packet| packet.to == 2);
-    assert_eq!(frames.iter().map(|packet| packet.entries.len()).collect::<Vec<_>>(), [1, 1]);
+    assert_eq!(
+        frames
+            .iter()
+            .map(|packet| packet.entries.len())
+            .collect::<Vec<_>>(),
+        [1, 1]
+    );
     cluster.deliver(&frames[0]);
     cluster.complete_writes(2);
     cluster.deliver_only(|packet| packet.to == 1);
     let frames = cluster.take(|packet| packet.to == 2 && is_append(packet));
-    assert_eq!(frames.iter().map(|packet| packet.entries.len()).collect::<Vec<_>>(), [8]);
+    assert_eq!(
+        frames
+            .iter()
+            .map(|packet| packet.entries.len())
+            .collect::<Vec<_>>(),
+        [8]
+    );
 }
 
 #[test]
@@ -79,7 +98,10 @@ fn window_leaks_no_bytes_across_probe_and_replicate() {
         cluster.step(1, Event::Connected(NodeId(2)));
         cluster.settle();
         let progress = cluster.progress(1, 2);
-        assert_eq!((progress.inflight_bytes, progress.matched), (0, Index(cluster.last(1))));
+        assert_eq!(
+            (progress.inflight_bytes, progress.matched),
+            (0, Index(cluster.last(1)))
+        );
     }
 }
 
@@ -89,16 +111,28 @@ fn window_leaks_no_bytes_across_probe_and_replicate() {
 fn heartbeats_bypass_full_window_and_disk_reads() {
     let mut cluster = limited(3, limits(1, 1));
     cluster.propose_many(1, 2);
-    assert!(cluster.take(is_append).iter().all(|packet| packet.message.lane() == Lane::Data));
+    assert!(
+        cluster
+            .take(is_append)
+            .iter()
+            .all(|packet| packet.message.lane() == Lane::Data)
+    );
     cluster.fire(1);
     let heartbeats = cluster.take(is_heartbeat);
     assert_eq!(heartbeats.len(), 2, "the window is full");
-    assert!(heartbeats.iter().all(|packet| packet.message.lane() == Lane::Control));
+    assert!(
+        heartbeats
+            .iter()
+            .all(|packet| packet.message.lane() == Lane::Control)
+    );
     cluster.slow_readers.insert(1);
     cluster.step(1, Event::Unreachable(NodeId(2)));
     cluster.step(1, Event::Connected(NodeId(2)));
     cluster.fire(1);
-    assert!(!cluster.take(is_heartbeat).is_empty(), "entries are being read from disk");
+    assert!(
+        !cluster.take(is_heartbeat).is_empty(),
+        "entries are being read from disk"
+    );
 }
 
 /// Entries that must be read from disk are requested again once they are loaded, with a single request at a time.
@@ -112,9 +146,18 @@ fn uncached_entries_are_sent_once_loaded() {
     cluster.slow_readers.clear();
     cluster.step(1, Event::Loaded { to: NodeId(2) });
     let frames = cluster.take(is_append);
-    assert_eq!(frames.iter().map(|packet| packet.entries.len()).collect::<Vec<_>>(), [5]);
+    assert_eq!(
+        frames
+            .iter()
+            .map(|packet| packet.entries.len())
+            .collect::<Vec<_>>(),
+        [5]
+    );
     cluster.step(1, Event::Loaded { to: NodeId(2) });
-    assert!(cluster.packets.is_empty(), "an unrequested `Loaded` event changes nothing");
+    assert!(
+        cluster.packets.is_empty(),
+        "an unrequested `Loaded` event changes nothing"
+    );
 }
 
 /// Thesis, end of section 3.5: each conflicting term costs 1 rejection. yugabyte#32876: that also holds with 1 entry per message.
@@ -122,7 +165,12 @@ fn uncached_entries_are_sent_once_loaded() {
 fn conflicting_suffix_costs_1_rejection_per_term() {
     let mut cluster = Cluster::new(3);
     cluster.limits.frame_bytes_max = 1;
-    let long: Vec<u64> = [1].into_iter().chain([2; 40]).chain([4; 40]).chain([6; 40]).collect();
+    let long: Vec<u64> = [1]
+        .into_iter()
+        .chain([2; 40])
+        .chain([4; 40])
+        .chain([6; 40])
+        .collect();
     let conflicting: Vec<u64> = [1].into_iter().chain([3; 40]).chain([5; 40]).collect();
     start_with_log(&mut cluster, 1, 0, 6, &long);
     start_with_log(&mut cluster, 2, 0, 6, &long);
@@ -131,7 +179,11 @@ fn conflicting_suffix_costs_1_rejection_per_term() {
     cluster.fire(1);
     let mut rejections = 0;
     while !cluster.packets.is_empty() {
-        rejections += cluster.turn().iter().filter(|packet| is_rejection(packet)).count();
+        rejections += cluster
+            .turn()
+            .iter()
+            .filter(|packet| is_rejection(packet))
+            .count();
     }
     assert!(rejections <= 3, "{rejections} refusals");
     assert_eq!(cluster.rounds(3), cluster.rounds(1));
@@ -145,7 +197,11 @@ fn duplicated_or_delayed_append_truncates_nothing() {
     let frames = cluster.take(|packet| packet.to == 2 && is_append(packet));
     frames.iter().for_each(|packet| cluster.deliver(packet));
     assert_eq!(cluster.last(2), 4);
-    frames.iter().rev().chain(&frames).for_each(|packet| cluster.deliver(packet));
+    frames
+        .iter()
+        .rev()
+        .chain(&frames)
+        .for_each(|packet| cluster.deliver(packet));
     assert_eq!(cluster.last(2), 4);
     cluster.settle();
     assert_eq!(cluster.commit(1), 4);
@@ -161,12 +217,18 @@ fn interleaved_heartbeats_do_not_affect_replication() {
         while !cluster.packets.is_empty() {
             for packet in cluster.take(|_| true) {
                 let round = ReadRound(0);
-                let heartbeat = Body::Heartbeat { commit: Index(1), commit_generation: generation, round };
+                let heartbeat = Body::Heartbeat {
+                    commit: Index(1),
+                    commit_generation: generation,
+                    round,
+                };
                 if packet.to != 1 {
                     inject(&mut cluster, 1, packet.to, 1, heartbeat, &[]);
                 }
                 cluster.deliver(&packet);
-                cluster.packets.retain(|packet| !matches!(packet.message.body, Body::Heard { .. }));
+                cluster
+                    .packets
+                    .retain(|packet| !matches!(packet.message.body, Body::Heard { .. }));
             }
             cluster.complete_all_writes();
         }
@@ -185,11 +247,22 @@ fn malformed_append_is_dropped() {
         vec![noop(2, 1), noop(2, 3)],
         vec![noop(2, 1), noop(1, 2)],
         vec![noop(9, 1)],
-        vec![Entry { kind: EntryKind::Membership, body: Bytes::from_static(b"?"), ..noop(2, 1) }],
+        vec![Entry {
+            kind: EntryKind::Membership,
+            body: Bytes::from_static(b"?"),
+            ..noop(2, 1)
+        }],
     ];
     for entries in cases {
         let mut cluster = Cluster::new(3);
-        inject(&mut cluster, 1, 2, 2, append(0, Generation::ZERO, 9), &entries);
+        inject(
+            &mut cluster,
+            1,
+            2,
+            2,
+            append(0, Generation::ZERO, 9),
+            &entries,
+        );
         assert_eq!((cluster.last(2), cluster.commit(2)), (0, 0));
         assert!(cluster.packets.is_empty());
     }
@@ -205,8 +278,15 @@ fn responses_from_earlier_term_are_ignored() {
     cluster.deliver_only(|packet| packet.to == 2);
     cluster.complete_writes(2);
     let responses = cluster.take(|packet| packet.from == 2);
-    let is_accepted =
-        |packet: &Packet| matches!(packet.message.body, Body::Accepted { matched: Index(4), .. });
+    let is_accepted = |packet: &Packet| {
+        matches!(
+            packet.message.body,
+            Body::Accepted {
+                matched: Index(4),
+                ..
+            }
+        )
+    };
     assert!(responses.iter().any(is_accepted));
     cluster.drop_all();
     // Node 1 loses its unsynced entries, and is elected again while node 2 is unreachable.
@@ -227,7 +307,8 @@ fn responses_from_earlier_term_are_ignored() {
 fn duplicated_rejection_triggers_1_retry() {
     let mut cluster = Cluster::led(3);
     cluster.propose_many(1, 3);
-    cluster.take(|packet| packet.to == 3 && is_append(packet) && packet.entries[0].index <= Index(2));
+    cluster
+        .take(|packet| packet.to == 3 && is_append(packet) && packet.entries[0].index <= Index(2));
     cluster.deliver_only(is_append);
     let rejections = cluster.take(is_rejection);
     assert!(rejections.len() >= 2);
@@ -246,11 +327,40 @@ fn invalid_responses_are_ignored() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     let (max, round) = (Index(u64::MAX), ReadRound(u64::MAX));
-    inject(&mut cluster, 2, 1, 1, Body::Accepted { matched: max, round }, &[]);
+    inject(
+        &mut cluster,
+        2,
+        1,
+        1,
+        Body::Accepted {
+            matched: max,
+            round,
+        },
+        &[],
+    );
     for (at, hint_term) in [(max, Term(u64::MAX)), (Index(0), Term(0))] {
-        inject(&mut cluster, 2, 1, 1, Body::Rejected { prev: at, hint: at, hint_term, round }, &[]);
+        inject(
+            &mut cluster,
+            2,
+            1,
+            1,
+            Body::Rejected {
+                prev: at,
+                hint: at,
+                hint_term,
+                round,
+            },
+            &[],
+        );
     }
-    inject(&mut cluster, 1, 1, 1, Body::Heard { round, priority: 0 }, &[]);
+    inject(
+        &mut cluster,
+        1,
+        1,
+        1,
+        Body::Heard { round, priority: 0 },
+        &[],
+    );
     assert_eq!(cluster.commit(1), 1);
     cluster.run(timing().heartbeat * 3);
     assert_eq!(cluster.commit(3), 2);
@@ -262,7 +372,10 @@ fn leader_partitioned_steps_down_in_same_term() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
     cluster.read(1, 1);
-    cluster.run_without(timing().election_timeout_min + Duration::from_millis(150), &[1]);
+    cluster.run_without(
+        timing().election_timeout_min + Duration::from_millis(150),
+        &[1],
+    );
     assert_ne!(cluster.role(1), Role::Leader);
     assert_eq!(cluster.round(1), 1);
     assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)));

@@ -31,12 +31,25 @@ fn snapshot_conflicting_at_last_index_replaces_log() {
     start_with_log(&mut cluster, 3, 0, 3, &[1, 2, 2, 2, 2]);
     cluster.receive_snapshot((1, 3), 3, generation_of(3), &initial_members);
     assert_eq!((cluster.last(3), cluster.commit(3)), (3, 3));
-    assert_eq!(cluster.member(3).restored.as_ref().map(|mark| mark.index), Some(Index(3)));
+    assert_eq!(
+        cluster.member(3).restored.as_ref().map(|mark| mark.index),
+        Some(Index(3))
+    );
     let generation = Generation::new(4, NodeId(1));
-    inject(&mut cluster, 1, 3, 4, append(3, generation_of(3), 0), &[Entry::noop(generation, Index(4))]);
+    inject(
+        &mut cluster,
+        1,
+        3,
+        4,
+        append(3, generation_of(3), 0),
+        &[Entry::noop(generation, Index(4))],
+    );
     assert_eq!(cluster.rounds(3), [4], "the next entry is taken at once");
     cluster.complete_writes(3);
-    assert_eq!(cluster.member(3).disk.durable().outline().compacted, Index(3));
+    assert_eq!(
+        cluster.member(3).disk.durable().outline().compacted,
+        Index(3)
+    );
     cluster.restart(3);
     assert_eq!((cluster.last(3), cluster.commit(3)), (4, 3));
 }
@@ -74,15 +87,21 @@ fn fully_compacted_log_continues_after_restart() {
     let prev_generation = Generation::new(1, NodeId(1));
     inject(&mut cluster, 2, 3, 2, append(2, prev_generation, 0), &[]);
     let sent = cluster.take(|packet| packet.from == 3);
-    let accepted = Body::Accepted { matched: Index(7), round: ReadRound(0) };
-    assert_eq!(sent[0].message.body, accepted, "committed entries match, even if they are compacted");
+    let accepted = Body::Accepted {
+        matched: Index(7),
+        round: ReadRound(0),
+    };
+    assert_eq!(
+        sent[0].message.body, accepted,
+        "committed entries match, even if they are compacted"
+    );
 }
 
 /// etcd e515a67, raft-rs#416: a snapshot taken during a change keeps the voters, the outgoing voters and the learners.
 #[test]
 fn snapshot_restores_joint_membership() {
-    let joint =
-        Membership::new(nodes([1, 2, 4]), nodes([1, 2, 3]), nodes([5])).expect("the membership is valid");
+    let joint = Membership::new(nodes([1, 2, 4]), nodes([1, 2, 3]), nodes([5]))
+        .expect("the membership is valid");
     let mut cluster = Cluster::new(3);
     cluster.receive_snapshot((1, 3), 8, generation_of(2), &joint);
     assert_eq!(cluster.round(3), 2, "the snapshot's term has begun");
@@ -93,14 +112,23 @@ fn snapshot_restores_joint_membership() {
 #[test]
 fn failed_snapshot_is_retried_after_peer_responds() {
     let mut cluster = with_follower_behind_snapshot(5);
-    cluster.step(1, Event::SnapshotSent { to: NodeId(3), upto: None });
+    cluster.step(
+        1,
+        Event::SnapshotSent {
+            to: NodeId(3),
+            upto: None,
+        },
+    );
     assert_eq!(cluster.member(1).snapshots_needed, [3]);
     cluster.run(Duration::from_millis(200));
     assert_eq!(cluster.member(1).snapshots_needed, [3, 3]);
     cluster.carry_snapshot(1, 3);
     cluster.settle();
     let progress = cluster.progress(1, 3);
-    assert_eq!((progress.matched, progress.needs_snapshot), (Index(6), false));
+    assert_eq!(
+        (progress.matched, progress.needs_snapshot),
+        (Index(6), false)
+    );
 }
 
 /// raft-rs#417: of 2 snapshots in flight, the older snapshot and its report arrive last.
@@ -110,27 +138,63 @@ fn older_snapshot_after_newer_snapshot_is_ignored() {
     cluster.crash(3);
     cluster.write_many(1, 3);
     cluster.snapshot(1, 0);
-    let older = cluster.member(1).disk.view().outline().snapshot.clone().expect("just taken");
+    let older = cluster
+        .member(1)
+        .disk
+        .view()
+        .outline()
+        .snapshot
+        .clone()
+        .expect("just taken");
     cluster.write_many(1, 3);
     cluster.snapshot(1, 0);
     cluster.restart(3);
     cluster.run(Duration::from_millis(200));
     cluster.carry_snapshot(1, 3);
-    cluster.step(3, Event::SnapshotReceived { from: NodeId(1), mark: older.clone() });
-    cluster.step(1, Event::SnapshotSent { to: NodeId(3), upto: Some(older.index) });
+    cluster.step(
+        3,
+        Event::SnapshotReceived {
+            from: NodeId(1),
+            mark: older.clone(),
+        },
+    );
+    cluster.step(
+        1,
+        Event::SnapshotSent {
+            to: NodeId(3),
+            upto: Some(older.index),
+        },
+    );
     cluster.settle();
-    assert_eq!((cluster.commit(3), cluster.progress(1, 3).matched), (7, Index(7)));
+    assert_eq!(
+        (cluster.commit(3), cluster.progress(1, 3).matched),
+        (7, Index(7))
+    );
 }
 
 /// A delivered snapshot does not count as an acknowledgement, because the peer may still lose the snapshot.
 #[test]
 fn sent_snapshot_does_not_advance_match_index() {
     let mut cluster = with_follower_behind_snapshot(3);
-    cluster.step(1, Event::SnapshotSent { to: NodeId(3), upto: Some(Index(4)) });
+    cluster.step(
+        1,
+        Event::SnapshotSent {
+            to: NodeId(3),
+            upto: Some(Index(4)),
+        },
+    );
     assert_eq!(cluster.progress(1, 3).matched, Index(1));
     cluster.settle();
-    assert_eq!(cluster.progress(1, 3).matched, Index(1), "the snapshot never arrived");
-    assert_eq!(cluster.member(1).snapshots_needed, [3, 3], "the snapshot is requested again");
+    assert_eq!(
+        cluster.progress(1, 3).matched,
+        Index(1),
+        "the snapshot never arrived"
+    );
+    assert_eq!(
+        cluster.member(1).snapshots_needed,
+        [3, 3],
+        "the snapshot is requested again"
+    );
 }
 
 /// A follower acknowledges nothing until the snapshot's mark is durable in its log.
@@ -142,7 +206,11 @@ fn snapshot_is_not_acknowledged_before_mark_is_durable() {
     cluster.receive_snapshot((1, 3), 9, generation, &initial_members);
     assert!(cluster.packets.is_empty());
     cluster.restart(3);
-    assert_eq!(cluster.commit(3), 0, "the crash lost the mark and the compaction together");
+    assert_eq!(
+        cluster.commit(3),
+        0,
+        "the crash lost the mark and the compaction together"
+    );
 }
 
 /// A new leader does not know the old leader's match index. If the old leader is unreachable, probing must not fall back to the first entry.
@@ -158,5 +226,8 @@ fn briefly_unreachable_old_leader_needs_no_snapshot() {
     cluster.restart(1);
     cluster.step(2, Event::Connected(NodeId(1)));
     cluster.run(Duration::from_millis(300));
-    assert_eq!((cluster.member(2).snapshots_needed.len(), cluster.last(1)), (0, cluster.last(2)));
+    assert_eq!(
+        (cluster.member(2).snapshots_needed.len(), cluster.last(1)),
+        (0, cluster.last(2))
+    );
 }

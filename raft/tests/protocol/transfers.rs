@@ -15,16 +15,27 @@ fn transfer_and_membership_change_exclude_each_other() {
     let mut cluster = Cluster::led(3);
     let change = cluster.change(1, &[1, 2], &[]);
     let refused = cluster.transfer(1, Some(3));
-    assert!(cluster.refusal(1, refused).contains("a membership change is in progress"));
+    assert!(
+        cluster
+            .refusal(1, refused)
+            .contains("a membership change is in progress")
+    );
     cluster.settle();
     assert!(cluster.is_completed(1, change));
     cluster.transfer(1, Some(2));
     let refused = cluster.change(1, &[1], &[]);
-    assert!(cluster.refusal(1, refused).contains("a leadership transfer is in progress"));
+    assert!(
+        cluster
+            .refusal(1, refused)
+            .contains("a leadership transfer is in progress")
+    );
     cluster.settle();
     let next = cluster.change(2, &[2], &[]);
     cluster.settle();
-    assert!(cluster.is_completed(2, next), "a change succeeds after the transfer");
+    assert!(
+        cluster.is_completed(2, next),
+        "a change succeeds after the transfer"
+    );
 }
 
 /// A delayed `TimeoutNow` starts an ordinary election. A `TimeoutNow` of an earlier term is ignored.
@@ -36,11 +47,18 @@ fn delayed_timeout_now_is_ignored_only_in_later_term() {
     cluster.drop_all();
     cluster.run_without(2 * timing().election_timeout_min, &[2]);
     assert_eq!(cluster.role(1), Role::Leader);
-    timeout_nows.iter().for_each(|packet| cluster.deliver(packet));
+    timeout_nows
+        .iter()
+        .for_each(|packet| cluster.deliver(packet));
     cluster.settle();
-    assert!(cluster.leader().is_some(), "a member with a shorter log is not elected");
+    assert!(
+        cluster.leader().is_some(),
+        "a member with a shorter log is not elected"
+    );
     let term = cluster.round(2);
-    timeout_nows.iter().for_each(|packet| cluster.deliver(packet));
+    timeout_nows
+        .iter()
+        .for_each(|packet| cluster.deliver(packet));
     cluster.settle();
     assert_eq!(cluster.round(2), term);
 }
@@ -53,7 +71,10 @@ fn transfer_to_member_with_stalled_disk_fails() {
     let transfer = cluster.transfer(1, Some(2));
     let delivered: Vec<_> = (0..4).flat_map(|_| cluster.turn()).collect();
     assert!(delivered.iter().any(is_timeout_now));
-    assert!(!delivered.iter().any(is_vote_request), "the target's own vote is not durable");
+    assert!(
+        !delivered.iter().any(is_vote_request),
+        "the target's own vote is not durable"
+    );
     cluster.run(3 * timing().election_timeout_max);
     let leader = cluster.leader().expect("one of the others leads");
     assert!(leader != 2 && !cluster.is_completed(1, transfer));
@@ -66,7 +87,9 @@ fn transfer_to_member_with_stalled_disk_fails() {
 fn highest_priority_voter_becomes_leader() {
     let mut cluster = Cluster::new(3);
     for (id, priority) in [(2, 5), (3, 9)] {
-        cluster.options_of.insert(id, RaftConfig::default().priority(priority));
+        cluster
+            .options_of
+            .insert(id, RaftConfig::default().priority(priority));
         cluster.restart(id);
     }
     cluster.elect(1);
@@ -76,7 +99,11 @@ fn highest_priority_voter_becomes_leader() {
     assert_eq!(cluster.leader(), Some(3));
     let term = cluster.round(3);
     cluster.run(Duration::from_secs(30));
-    assert_eq!((cluster.leader(), cluster.round(3)), (Some(3), term), "the leader is stable");
+    assert_eq!(
+        (cluster.leader(), cluster.round(3)),
+        (Some(3), term),
+        "the leader is stable"
+    );
 }
 
 #[test]

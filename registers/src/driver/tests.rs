@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    Batch, Clock, DiskSpace, Frame, Generation, Identity, Lane, LogStorage, LogSummary, LogTime, Membership,
-    Message as _, NodeId, Op, Prng, Recovered, SendError, StorageError, StoreId, Time, Timer, Transport,
-    TransportError, TransportEvent, WriteSeq,
+    Batch, Clock, DiskSpace, Frame, Generation, Identity, Lane, LogStorage, LogSummary, LogTime,
+    Membership, Message as _, NodeId, Op, Prng, Recovered, SendError, StorageError, StoreId, Time,
+    Timer, Transport, TransportError, TransportEvent, WriteSeq,
 };
 use node::{MemoryLog, MemoryReader};
 use paxos::register::{Answer, Body, Change, ChangeId, Message, Registers, State, Timeouts};
@@ -59,7 +59,11 @@ struct LastSync {
 
 impl Drop for LastSync {
     fn drop(&mut self) {
-        let allowed = self.allowed.get_mut().unwrap().recv_timeout(Duration::from_secs(1));
+        let allowed = self
+            .allowed
+            .get_mut()
+            .unwrap()
+            .recv_timeout(Duration::from_secs(1));
         self.was_allowed.send(allowed.is_ok()).unwrap();
     }
 }
@@ -70,7 +74,10 @@ impl Mock {
     }
 
     fn receive(&self, from: u64, key: &'static str, round: u64, body: Body) {
-        self.lock().arrivals.insert(0, frame(from, key, Generation::new(round, NodeId(from)), body));
+        self.lock().arrivals.insert(
+            0,
+            frame(from, key, Generation::new(round, NodeId(from)), body),
+        );
     }
 
     fn sent(&self) -> Vec<(NodeId, Message)> {
@@ -84,7 +91,10 @@ impl Mock {
     /// Returns the state machine that a restart would recover from the durable writes.
     fn recover_after_crash(&self) -> Registers {
         let (state, mut summary, mut entries) = (self.lock(), LogSummary::default(), Vec::new());
-        let durable = state.written.iter().filter(|(seq, _)| *seq <= state.durable);
+        let durable = state
+            .written
+            .iter()
+            .filter(|(seq, _)| *seq <= state.durable);
         for op in durable.flat_map(|(_, batch)| batch.ops()) {
             summary.replay(op);
             if let Op::Put(entry) = op {
@@ -97,8 +107,19 @@ impl Mock {
 
 fn frame(from: u64, key: &'static str, ballot: Generation, body: Body) -> TransportEvent {
     let mut head = bytes::BytesMut::from(&[0; 16][..]);
-    Message { key: key.into(), ballot, body }.encode(&mut head);
-    TransportEvent::Frame { from: NodeId(from), frame: Frame { head: head.freeze(), body: Bytes::new() } }
+    Message {
+        key: key.into(),
+        ballot,
+        body,
+    }
+    .encode(&mut head);
+    TransportEvent::Frame {
+        from: NodeId(from),
+        frame: Frame {
+            head: head.freeze(),
+            body: Bytes::new(),
+        },
+    }
 }
 
 impl LogStorage for Mock {
@@ -183,7 +204,13 @@ impl Timer for Mock {
 fn recover_member(summary: &LogSummary, entries: &[consensus_api::Entry]) -> Registers {
     let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
     let times = (Timeouts::default(), Time::ZERO, 7);
-    Registers::recover((THIS_NODE, StoreId::default()), members, (summary, entries), times).unwrap()
+    Registers::recover(
+        (THIS_NODE, StoreId::default()),
+        members,
+        (summary, entries),
+        times,
+    )
+    .unwrap()
 }
 
 /// A driver on the mocks, and the sender for its requests.
@@ -208,17 +235,36 @@ impl Harness {
             sent: Vec::new(),
             frame_bytes_max: usize::MAX,
         };
-        let mock = Mock { state: Arc::new(Mutex::new(state)), last_sync: None };
+        let mock = Mock {
+            state: Arc::new(Mutex::new(state)),
+            last_sync: None,
+        };
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let core = recover_member(&LogSummary::default(), &[]);
         let (log, transport, clock) = (mock.clone(), mock.clone(), Arc::new(mock.clone()));
-        let driver = Driver::new(core, THIS_NODE, StoreId::default(), log, transport, clock, receiver);
-        Self { driver, mock, requests }
+        let driver = Driver::new(
+            core,
+            THIS_NODE,
+            StoreId::default(),
+            log,
+            transport,
+            clock,
+            receiver,
+        );
+        Self {
+            driver,
+            mock,
+            requests,
+        }
     }
 
     /// Polls the driver once.
     fn run(&mut self) {
-        assert!(self.driver.poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert!(
+            self.driver
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .is_pending()
+        );
     }
 
     fn durable(&mut self, seq: u64) {
@@ -228,7 +274,12 @@ impl Harness {
 
     /// Makes all submitted writes durable.
     fn sync(&mut self) {
-        while let Some(last) = self.mock.writes().pop().filter(|last| *last > self.mock.lock().durable.0) {
+        while let Some(last) = self
+            .mock
+            .writes()
+            .pop()
+            .filter(|last| *last > self.mock.lock().durable.0)
+        {
             self.durable(last);
         }
     }
@@ -236,7 +287,13 @@ impl Harness {
     fn put(&mut self, key: &'static str) -> oneshot::Receiver<Result<Answer, RegisterError>> {
         let (response, receiver) = oneshot::channel();
         let change = Change::Put("value".into());
-        let call = Call { key: key.into(), id: ChangeId(1), again: false, change, response };
+        let call = Call {
+            key: key.into(),
+            id: ChangeId(1),
+            again: false,
+            change,
+            response,
+        };
         assert!(self.requests.try_send(call).is_ok());
         self.run();
         receiver
@@ -246,19 +303,36 @@ impl Harness {
 #[test]
 fn queued_writes_are_batched_and_responses_wait_for_their_write() {
     let mut harness = Harness::new();
-    let frames = [("a", Body::Prepare), ("b", Body::Prepare), ("a", Body::Accept(State::default()))];
+    let frames = [
+        ("a", Body::Prepare),
+        ("b", Body::Prepare),
+        ("a", Body::Accept(State::default())),
+    ];
     for (key, body) in frames {
         harness.mock.receive(2, key, 1, body);
         harness.run();
     }
-    assert_eq!((harness.mock.writes(), harness.mock.sent()), (vec![1], vec![]));
+    assert_eq!(
+        (harness.mock.writes(), harness.mock.sent()),
+        (vec![1], vec![])
+    );
     let mut sent_once_durable = |seq| {
         harness.durable(seq);
-        let sent = harness.mock.sent().into_iter().map(|(_, message)| (message.key, message.body));
+        let sent = harness
+            .mock
+            .sent()
+            .into_iter()
+            .map(|(_, message)| (message.key, message.body));
         (harness.mock.writes(), sent.collect::<Vec<_>>())
     };
-    assert_eq!(sent_once_durable(1), (vec![1, 3], vec![("a".into(), Body::Promise(None))]));
-    let both = vec![("b".into(), Body::Promise(None)), ("a".into(), Body::Accepted)];
+    assert_eq!(
+        sent_once_durable(1),
+        (vec![1, 3], vec![("a".into(), Body::Promise(None))])
+    );
+    let both = vec![
+        ("b".into(), Body::Promise(None)),
+        ("a".into(), Body::Accepted),
+    ];
     assert_eq!(sent_once_durable(3), (vec![1, 3], both));
 }
 
@@ -271,7 +345,11 @@ fn held_promise_after_higher_promise_is_dropped() {
     }
     harness.sync();
     let sent = harness.mock.sent();
-    assert_eq!(sent.iter().map(|(to, _)| to.0).collect::<Vec<_>>(), [3], "{sent:?}");
+    assert_eq!(
+        sent.iter().map(|(to, _)| to.0).collect::<Vec<_>>(),
+        [3],
+        "{sent:?}"
+    );
 }
 
 /// Under random requests, messages and syncs, every promise and acceptance that was sent would survive a crash at that moment.
@@ -286,11 +364,21 @@ fn sent_promises_and_acceptances_survive_any_crash() {
             match prng.below(6) {
                 0 => drop(harness.put(key)),
                 1 => harness.mock.receive(from, key, round, Body::Prepare),
-                2 => harness.mock.receive(from, key, round, Body::Accept(State::default())),
+                2 => harness
+                    .mock
+                    .receive(from, key, round, Body::Accept(State::default())),
                 3 => {
                     // Another member grants this member's current ballot.
-                    let ballot = harness.driver.core.cell(key.as_bytes()).map(|(promised, _)| promised);
-                    let body = if prng.below(2) == 0 { Body::Promise(None) } else { Body::Accepted };
+                    let ballot = harness
+                        .driver
+                        .core
+                        .cell(key.as_bytes())
+                        .map(|(promised, _)| promised);
+                    let body = if prng.below(2) == 0 {
+                        Body::Promise(None)
+                    } else {
+                        Body::Accepted
+                    };
                     let response = frame(from, key, ballot.unwrap_or_default(), body);
                     harness.mock.lock().arrivals.push(response);
                 }
@@ -301,7 +389,11 @@ fn sent_promises_and_acceptances_survive_any_crash() {
                 _ => {
                     let mut state = harness.mock.lock();
                     let (first, last) = (state.durable.0, state.written.len());
-                    let next = state.written.iter().map(|(seq, _)| *seq).find(|seq| seq.0 > first);
+                    let next = state
+                        .written
+                        .iter()
+                        .map(|(seq, _)| *seq)
+                        .find(|seq| seq.0 > first);
                     state.durable = next.unwrap_or(WriteSeq(first));
                     assert!(last < 10_000);
                 }
@@ -329,7 +421,10 @@ fn sent_promises_and_acceptances_survive_any_crash() {
             }
         }
     }
-    assert!(promises > 100 && acceptances > 100, "{promises} and {acceptances}");
+    assert!(
+        promises > 100 && acceptances > 100,
+        "{promises} and {acceptances}"
+    );
 }
 
 #[test]
@@ -365,15 +460,32 @@ fn full_disk_drops_only_messages_that_need_a_write() {
 
     harness.mock.lock().space = DiskSpace::Spent;
     harness.mock.receive(2, "c", 1, Body::Prepare);
-    harness.mock.receive(2, "b", 1, Body::Accept(State::default()));
+    harness
+        .mock
+        .receive(2, "b", 1, Body::Accept(State::default()));
     harness.mock.receive(3, "b", 1, Body::Look);
     let accepted = frame(2, "a", ballot, Body::Accepted);
     harness.mock.lock().arrivals.push(accepted);
     harness.run();
     assert_eq!(harness.mock.writes(), writes, "no entry is written");
     let sent = harness.mock.sent();
-    assert!(matches!(&sent[..], [(NodeId(3), Message { body: Body::Seen(None), .. })]), "{sent:?}");
-    assert!(receiver.try_recv().unwrap().unwrap().changed, "a majority has accepted the change");
+    assert!(
+        matches!(
+            &sent[..],
+            [(
+                NodeId(3),
+                Message {
+                    body: Body::Seen(None),
+                    ..
+                }
+            )]
+        ),
+        "{sent:?}"
+    );
+    assert!(
+        receiver.try_recv().unwrap().unwrap().changed,
+        "a majority has accepted the change"
+    );
 }
 
 #[test]
@@ -381,7 +493,10 @@ fn request_after_disk_space_is_freed_is_accepted() {
     let mut harness = Harness::new();
     harness.mock.lock().space = DiskSpace::Scarce;
     harness.mock.lock().next_space = Some(DiskSpace::Ample);
-    assert!(harness.put("a").try_recv().is_err(), "the request is in progress");
+    assert!(
+        harness.put("a").try_recv().is_err(),
+        "the request is in progress"
+    );
 }
 
 #[test]
@@ -389,9 +504,14 @@ fn log_close_does_not_block_runtime() {
     let mut harness = Harness::new();
     let ((allow, allowed), (was_allowed, outcome)) = (std_mpsc::channel(), std_mpsc::channel());
     let allowed = Mutex::new(allowed);
-    harness.driver.log.last_sync = Some(Arc::new(LastSync { allowed, was_allowed }));
+    harness.driver.log.last_sync = Some(Arc::new(LastSync {
+        allowed,
+        was_allowed,
+    }));
     drop(harness.requests);
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
     runtime.block_on(async {
         runtime.spawn(harness.driver.run()).await.unwrap();
         allow.send(()).unwrap();
@@ -437,12 +557,23 @@ fn repeated_warnings_are_logged_once() {
     // With a single subscriber, tracing caches the interest of the first thread that reaches a call site, which may be another test's.
     let _second = tracing::Dispatch::new(LogLines::default());
     let _collects = tracing::subscriber::set_default(lines.clone());
-    for space in [DiskSpace::Ample, DiskSpace::Scarce, DiskSpace::Spent, DiskSpace::Scarce, DiskSpace::Ample]
-    {
+    for space in [
+        DiskSpace::Ample,
+        DiskSpace::Scarce,
+        DiskSpace::Spent,
+        DiskSpace::Scarce,
+        DiskSpace::Ample,
+    ] {
         harness.mock.lock().space = space;
         harness.mock.receive(2, "a", 1, Body::Look);
-        let frame = Frame { head: Bytes::from_static(b"?"), body: Bytes::new() };
-        harness.mock.lock().arrivals.push(TransportEvent::Frame { from: NodeId(3), frame });
+        let frame = Frame {
+            head: Bytes::from_static(b"?"),
+            body: Bytes::new(),
+        };
+        harness.mock.lock().arrivals.push(TransportEvent::Frame {
+            from: NodeId(3),
+            frame,
+        });
         harness.run();
     }
     let expected = [

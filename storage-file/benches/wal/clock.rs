@@ -12,7 +12,11 @@ pub(crate) struct Clock {
 impl Clock {
     pub(crate) fn start(seconds: f64) -> Self {
         let interval = Duration::from_secs_f64(seconds);
-        Self { begin: Instant::now(), interval, paused: Duration::ZERO }
+        Self {
+            begin: Instant::now(),
+            interval,
+            paused: Duration::ZERO,
+        }
     }
 
     /// Returns whether the interval is still running.

@@ -3,7 +3,10 @@
 //! Run `cargo bench -p quorate-storage-file --bench wal`. `-- --seconds 1` sets the duration of each row of a round, and `--dir` the
 //! directory. The log and the raw baseline alternate, and medians are reported.
 
-#![allow(clippy::unwrap_used, reason = "a benchmark that cannot continue panics")]
+#![allow(
+    clippy::unwrap_used,
+    reason = "a benchmark that cannot continue panics"
+)]
 
 mod clock;
 #[allow(dead_code, reason = "the benchmark uses only some of the test helpers")]
@@ -80,8 +83,11 @@ fn one_writer(dir: &Path, arguments: &Arguments) {
         let mut columns: [Vec<f64>; 4] = Default::default();
         let bytes = writers::batch_bytes(batch, 256);
         let mut log = writers::SingleWriter::new(&dir.join(format!("log-{batch}")), batch);
-        let mut raw =
-            raw::Raw::new(&dir.join(format!("raw-{batch}")), bytes, writers::BatchSource::new(batch));
+        let mut raw = raw::Raw::new(
+            &dir.join(format!("raw-{batch}")),
+            bytes,
+            writers::BatchSource::new(batch),
+        );
         for _ in 0..arguments.rounds {
             // Alternate in 10 short intervals, so that latency spikes of the disk affect all variants.
             let time = arguments.seconds / 10.0;
@@ -92,7 +98,10 @@ fn one_writer(dir: &Path, arguments: &Arguments) {
                 counts[2] += log.per_second(time, 1);
                 counts[3] += log.per_second(time, 2);
             }
-            columns.iter_mut().zip(counts).for_each(|(column, count)| column.push(count / 10.0));
+            columns
+                .iter_mut()
+                .zip(counts)
+                .for_each(|(column, count)| column.push(count / 10.0));
         }
         let [raws, log_columns @ ..] = columns;
         print!("| batches of {batch} | {:.0} |", median(raws.clone()));
@@ -118,7 +127,10 @@ fn many_writers(dir: &Path, arguments: &Arguments) {
             syncs.push(sync);
         }
         let (appends, syncs) = (median(appends), median(syncs));
-        println!("| {count} | {appends:.0} | {syncs:.0} | {:.1} |", appends / syncs);
+        println!(
+            "| {count} | {appends:.0} | {syncs:.0} | {:.1} |",
+            appends / syncs
+        );
     }
 }
 

@@ -21,11 +21,21 @@ pub(crate) struct Raw {
 impl Raw {
     /// Creates the file for writes of `bytes` bytes each.
     pub(crate) fn new(path: &Path, bytes: usize, source: BatchSource) -> Self {
-        let file = File::options().create_new(true).read(true).write(true).open(path).unwrap();
+        let file = File::options()
+            .create_new(true)
+            .read(true)
+            .write(true)
+            .open(path)
+            .unwrap();
         let zeros = vec![0; 1 << 20];
         (0..FILE_BYTES >> 20).for_each(|at| file.write_all_at(&zeros, at << 20).unwrap());
         file.sync_all().unwrap();
-        Self { file, payload: vec![7; bytes], offset: 0, source }
+        Self {
+            file,
+            payload: vec![7; bytes],
+            offset: 0,
+            source,
+        }
     }
 
     /// Loads the next 64 MiB into the page cache. Otherwise the kernel would read each page before a partial write to it.

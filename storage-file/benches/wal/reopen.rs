@@ -25,11 +25,17 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
     let entries = batches * BATCH;
     write(path, payload, entries);
     for is_cold in [false, true] {
-        let (mut reads, mut opens, mut ratios, mut retained_bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        let (mut reads, mut opens, mut ratios, mut retained_bytes) =
+            (Vec::new(), Vec::new(), Vec::new(), 0);
         let mut read_bytes = 0;
         for round in 0..=rounds {
-            let evict =
-                || if is_cold { segments(path).iter().all(|file| evict_from_cache(file)) } else { true };
+            let evict = || {
+                if is_cold {
+                    segments(path).iter().all(|file| evict_from_cache(file))
+                } else {
+                    true
+                }
+            };
             if !evict() {
                 println!("| from the disk | the cache cannot be emptied here | | | |");
                 break;
@@ -43,7 +49,9 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
             let (_log, recovered) = open_at(path, FileLogConfig::default()).unwrap();
             let open = begin.elapsed().as_secs_f64();
             let change = region.change();
-            retained_bytes = change.bytes_allocated.saturating_sub(change.bytes_deallocated);
+            retained_bytes = change
+                .bytes_allocated
+                .saturating_sub(change.bytes_deallocated);
             assert!(recovered.outline.last() >= Index(entries));
             // Round 0 is a warm-up.
             if round > 0 {
@@ -53,7 +61,11 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
             }
         }
         if !ratios.is_empty() {
-            let place = if is_cold { "from the disk" } else { "from the cache" };
+            let place = if is_cold {
+                "from the disk"
+            } else {
+                "from the cache"
+            };
             println!(
                 "| {} MiB, {entries} entries of {payload} bytes, {place} | {:.3} | {:.3} | {:.2} | {} KiB |",
                 read_bytes >> 20,
@@ -71,7 +83,9 @@ fn write(path: &Path, payload: usize, entries: u64) {
     let (mut log, _) = open_at(path, FileLogConfig::default()).unwrap();
     let body = body(payload);
     for first in (1..=entries).step_by(BATCH as usize) {
-        let batch: Batch = (first..first + BATCH).map(|index| Op::Put(entry(index, &body))).collect();
+        let batch: Batch = (first..first + BATCH)
+            .map(|index| Op::Put(entry(index, &body)))
+            .collect();
         log.submit(WriteSeq(first), batch).unwrap();
         if (first / BATCH).is_multiple_of(16) {
             while durable(&mut log).unwrap() < WriteSeq(first) {}
@@ -80,15 +94,25 @@ fn write(path: &Path, payload: usize, entries: u64) {
 }
 
 fn segments(path: &Path) -> Vec<PathBuf> {
-    let items = std::fs::read_dir(path).unwrap().map(|item| item.unwrap().path());
-    items.filter(|path| path.extension().is_some_and(|extension| extension == "wal")).collect()
+    let items = std::fs::read_dir(path)
+        .unwrap()
+        .map(|item| item.unwrap().path());
+    items
+        .filter(|path| path.extension().is_some_and(|extension| extension == "wal"))
+        .collect()
 }
 
 /// Evicts `file` from the page cache with `dd`. Returns whether that succeeded.
 fn evict_from_cache(file: &Path) -> bool {
     let mut dd = Command::new("dd");
-    dd.arg(format!("of={}", file.display())).args(["oflag=nocache", "conv=notrunc,fdatasync", "count=0"]);
-    dd.args(["if=/dev/null", "status=none"]).status().is_ok_and(|status| status.success())
+    dd.arg(format!("of={}", file.display())).args([
+        "oflag=nocache",
+        "conv=notrunc,fdatasync",
+        "count=0",
+    ]);
+    dd.args(["if=/dev/null", "status=none"])
+        .status()
+        .is_ok_and(|status| status.success())
 }
 
 /// Reads all segments sequentially, and returns the number of bytes read.

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    Batch, Commands, Entry, EntryKind, Generation, Index, LogStorage, LogTime, NodeId, Op, ProposalId,
-    WriteSeq,
+    Batch, Commands, Entry, EntryKind, Generation, Index, LogStorage, LogTime, NodeId, Op,
+    ProposalId, WriteSeq,
 };
 use quorate_storage_file::disk::RealFolder;
 use quorate_storage_file::faulty::{FaultPlan, Operation};
@@ -25,7 +25,13 @@ pub(crate) fn body(bytes: usize) -> Bytes {
 }
 
 pub(crate) fn entry(index: u64, body: &Bytes) -> Entry {
-    let mut entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime(index), body.clone());
+    let mut entry = Entry::new(
+        EntryKind::Commands,
+        1,
+        ProposalId::default(),
+        LogTime(index),
+        body.clone(),
+    );
     entry.index = Index(index);
     entry.generation = Generation::new(1, NodeId(1));
     entry
@@ -37,7 +43,9 @@ pub(crate) fn batch_bytes(entries: u64, payload: usize) -> usize {
     let config = FileLogConfig::default().inline(true);
     let (mut log, _) = open_in(disk.folder(Path::new("log")), config).unwrap();
     let body = body(payload);
-    let batch = (1..=entries).map(|index| Op::Put(entry(index, &body))).collect();
+    let batch = (1..=entries)
+        .map(|index| Op::Put(entry(index, &body)))
+        .collect();
     log.submit(WriteSeq(1), batch).unwrap();
     harness::durable(&mut log).unwrap();
     let segment = disk.bytes(Path::new("log/0000000000000002.wal")).unwrap();
@@ -53,7 +61,9 @@ fn open_warmed_up(path: &Path, plan: &FaultPlan) -> (FileLog, u64) {
     let body = body(256);
     let mut last = 0;
     for _ in 0..20 {
-        let batch: Batch = (0..256).map(|at| Op::Put(entry(last + 1 + at, &body))).collect();
+        let batch: Batch = (0..256)
+            .map(|at| Op::Put(entry(last + 1 + at, &body)))
+            .collect();
         last += 256;
         log.submit(WriteSeq(last), batch).unwrap();
         harness::durable(&mut log).unwrap();
@@ -92,8 +102,16 @@ impl SingleWriter {
     pub(crate) fn new(path: &Path, entries: u64) -> Self {
         let plan = FaultPlan::default();
         let (log, last) = open_warmed_up(path, &plan);
-        let source = BatchSource { last, ..BatchSource::new(ENTRIES_MAX) };
-        let mut writer = Self { log, plan, seq: last, source };
+        let source = BatchSource {
+            last,
+            ..BatchSource::new(ENTRIES_MAX)
+        };
+        let mut writer = Self {
+            log,
+            plan,
+            seq: last,
+            source,
+        };
         while writer.source.compacted < RETAINED_ENTRIES {
             let batch = writer.source.batch();
             writer.submit(batch);
@@ -119,14 +137,18 @@ impl SingleWriter {
                 continue;
             }
             while self.seq < durable + in_flight {
-                let syncs_started = |writer: &Self| writer.plan.count(Operation::Sync) - syncs_before;
+                let syncs_started =
+                    |writer: &Self| writer.plan.count(Operation::Sync) - syncs_before;
                 while self.seq > durable && syncs_started(self) < self.seq - first {
                     std::thread::yield_now();
                 }
                 // While a batch is in flight, generating the next batch overlaps with the sync, so the clock keeps running.
                 let is_idle = self.seq == durable;
-                let batch =
-                    if is_idle { clock.while_paused(|| self.source.batch()) } else { self.source.batch() };
+                let batch = if is_idle {
+                    clock.while_paused(|| self.source.batch())
+                } else {
+                    self.source.batch()
+                };
                 self.submit(batch);
             }
             durable = harness::durable(&mut self.log).unwrap().0;
@@ -150,16 +172,27 @@ impl BatchSource {
     /// Creates a generator of batches with `entries` entries.
     pub(crate) fn new(entries: u64) -> Self {
         let bodies = (0..ENTRIES_MAX).map(|_| body(256)).collect();
-        Self { bodies, last: 0, entries, compacted: 0 }
+        Self {
+            bodies,
+            last: 0,
+            entries,
+            compacted: 0,
+        }
     }
 
     pub(crate) fn batch(&mut self) -> Batch {
         let indices = self.last + 1..=self.last + self.entries;
-        let entries = indices.zip(&self.bodies).map(|(index, body)| Op::Put(entry(index, body)));
-        let compact = (self.last > self.compacted + RETAINED_ENTRIES + COMPACTION_STEP).then(|| {
-            self.compacted += COMPACTION_STEP;
-            Op::Compact { upto: Index(self.compacted), generation: Generation::new(1, NodeId(1)) }
-        });
+        let entries = indices
+            .zip(&self.bodies)
+            .map(|(index, body)| Op::Put(entry(index, body)));
+        let compact =
+            (self.last > self.compacted + RETAINED_ENTRIES + COMPACTION_STEP).then(|| {
+                self.compacted += COMPACTION_STEP;
+                Op::Compact {
+                    upto: Index(self.compacted),
+                    generation: Generation::new(1, NodeId(1)),
+                }
+            });
         self.last += self.entries;
         entries.chain(compact).collect()
     }
@@ -176,7 +209,11 @@ pub(crate) fn measure_many_writers(path: &Path, writers: u64, seconds: f64) -> (
     while begin.elapsed() < Duration::from_secs_f64(seconds) {
         while last < durable + writers {
             last += 1;
-            log.submit(WriteSeq(last), [Op::Put(entry(last, &body))].into_iter().collect()).unwrap();
+            log.submit(
+                WriteSeq(last),
+                [Op::Put(entry(last, &body))].into_iter().collect(),
+            )
+            .unwrap();
         }
         durable = harness::durable(&mut log).unwrap().0;
     }

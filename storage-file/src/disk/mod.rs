@@ -85,7 +85,10 @@ pub struct Volume {
 impl Volume {
     /// Describes a file system whose inode numbers may change whenever Linux reloads a file, such as FAT or SMB.
     pub const fn renumbering() -> Self {
-        Self { number: None, renumbers: true }
+        Self {
+            number: None,
+            renumbers: true,
+        }
     }
 }
 
@@ -114,7 +117,10 @@ pub trait File: Send + Sync + 'static {
 
 /// Returns whether `error` reports a full disk or an exceeded quota.
 pub(crate) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
 }
 
 /// Returns whether `error` reports too many open files in the process or the system. The condition is temporary, and the failed operation
@@ -145,22 +151,35 @@ impl RealFolder {
     /// Opens the directory `path` like [`open`](Self::open). If `owner_only` is `false`, only the umask limits the modes of new
     /// directories and files.
     pub fn open_with(path: &Path, owner_only: bool) -> io::Result<Self> {
-        let access = if owner_only { Access::OwnerOnly } else { Access::Umask };
+        let access = if owner_only {
+            Access::OwnerOnly
+        } else {
+            Access::Umask
+        };
         // Callers add the operation and the path, and need the error number of the system.
         durable::create_directory(path, access).map_err(|error| error.cause)?;
-        Ok(Self { path: path.to_owned(), owner_only })
+        Ok(Self {
+            path: path.to_owned(),
+            owner_only,
+        })
     }
 
     /// Returns read-write open options with the mode for a new file.
     fn file_options(&self) -> fs::OpenOptions {
         let mut options = fs::File::options();
-        options.read(true).write(true).mode(if self.owner_only { 0o600 } else { 0o666 });
+        options
+            .read(true)
+            .write(true)
+            .mode(if self.owner_only { 0o600 } else { 0o666 });
         options
     }
 
     /// Returns a handle for `path` without checking or creating the directory.
     pub(crate) const fn unchecked(path: PathBuf) -> Self {
-        Self { path, owner_only: true }
+        Self {
+            path,
+            owner_only: true,
+        }
     }
 }
 
@@ -189,7 +208,9 @@ const WITH_SNAPSHOT_IDS: [u32; 2] = [
 pub(crate) fn freeing_stalls_syncs(path: &Path) -> io::Result<bool> {
     const NFS: u32 = 0x6969;
     let kind = rustix::fs::statfs(path)?.f_type as u32;
-    Ok(kind != NFS && !RENUMBERING_FILE_SYSTEMS.contains(&kind) && !WITH_SNAPSHOT_IDS.contains(&kind))
+    Ok(kind != NFS
+        && !RENUMBERING_FILE_SYSTEMS.contains(&kind)
+        && !WITH_SNAPSHOT_IDS.contains(&kind))
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -205,15 +226,26 @@ impl Folder for RealFolder {
 
     fn list(&self) -> io::Result<Vec<String>> {
         let names = fs::read_dir(&self.path)?;
-        names.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        names
+            .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+            .collect()
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(self.file_options().create_new(true).open(self.path.join(name))?))
+        Ok(Arc::new(
+            self.file_options()
+                .create_new(true)
+                .open(self.path.join(name))?,
+        ))
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(Arc::new(fs::File::options().read(true).write(true).open(self.path.join(name))?))
+        Ok(Arc::new(
+            fs::File::options()
+                .read(true)
+                .write(true)
+                .open(self.path.join(name))?,
+        ))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -235,7 +267,10 @@ impl Folder for RealFolder {
     }
 
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>> {
-        Ok(Arc::new(Self::open_with(&self.path.join(name), self.owner_only)?))
+        Ok(Arc::new(Self::open_with(
+            &self.path.join(name),
+            self.owner_only,
+        )?))
     }
 
     fn remove_folder(&self, name: &str) -> io::Result<()> {
@@ -243,7 +278,11 @@ impl Folder for RealFolder {
     }
 
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>> {
-        let file = self.file_options().create(true).truncate(false).open(self.path.join(name))?;
+        let file = self
+            .file_options()
+            .create(true)
+            .truncate(false)
+            .open(self.path.join(name))?;
         match file.try_lock() {
             Ok(()) => Ok(Some(Box::new(Locked(file)))),
             Err(fs::TryLockError::WouldBlock) => Ok(None),
@@ -254,8 +293,10 @@ impl Folder for RealFolder {
     fn file_number(&self, name: &str) -> io::Result<Option<u128>> {
         let file = fs::metadata(self.path.join(name))?;
         // The inode number alone is not enough, because it may be reused after a file is removed.
-        let birth_time =
-            file.created().ok().and_then(|birth_time| birth_time.duration_since(UNIX_EPOCH).ok());
+        let birth_time = file
+            .created()
+            .ok()
+            .and_then(|birth_time| birth_time.duration_since(UNIX_EPOCH).ok());
         let birth_time = birth_time.map_or(0, |birth_time| birth_time.as_nanos() as u64);
         Ok(Some(u128::from(file.ino()) << 64 | u128::from(birth_time)))
     }
@@ -265,8 +306,10 @@ impl Folder for RealFolder {
     fn volume(&self) -> io::Result<Volume> {
         let kind = rustix::fs::statfs(&self.path)?.f_type as u32;
         // Other file systems return their device number, which may change, or an ID that their snapshots share.
-        let number =
-            WITH_SNAPSHOT_IDS.contains(&kind).then(|| rustix::fs::statvfs(&self.path)).transpose()?;
+        let number = WITH_SNAPSHOT_IDS
+            .contains(&kind)
+            .then(|| rustix::fs::statvfs(&self.path))
+            .transpose()?;
         Ok(Volume {
             number: number.map(|found| found.f_fsid),
             renumbers: RENUMBERING_FILE_SYSTEMS.contains(&kind),

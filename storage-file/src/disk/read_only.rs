@@ -61,7 +61,9 @@ impl Folder for ReadOnlyFolder {
     /// that there is no writer.
     fn lock(&self, name: &str) -> io::Result<Option<Box<dyn Lock>>> {
         let file = match fs::File::open(self.path().join(name)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Some(Box::new(NoLock))),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(Some(Box::new(NoLock)));
+            }
             opened => opened?,
         };
         match file.try_lock_shared() {
@@ -99,12 +101,18 @@ mod tests {
         fs::write(dir.path().join("a"), b"as it was").unwrap();
         let directory = ReadOnlyFolder::new(dir.path().to_owned());
         let file = directory.open("a").unwrap();
-        assert!(file.write_at(b"x", 0).is_err(), "the file is not open for writing");
+        assert!(
+            file.write_at(b"x", 0).is_err(),
+            "the file is not open for writing"
+        );
         assert!(file.set_size(1).is_err());
         assert!(directory.create("b").is_err());
         assert!(directory.rename("a", "b").is_err());
         assert!(directory.remove("a").is_err());
-        assert_eq!(directory.folder("b").unwrap().list().unwrap(), Vec::<String>::new());
+        assert_eq!(
+            directory.folder("b").unwrap().list().unwrap(),
+            Vec::<String>::new()
+        );
         assert!(directory.lock("LOCK").unwrap().is_some());
         assert_eq!(directory.list().unwrap(), ["a"]);
         assert_eq!(fs::read(dir.path().join("a")).unwrap(), b"as it was");
@@ -118,7 +126,10 @@ mod tests {
         let writer = written.lock("LOCK").unwrap().unwrap();
         assert!(inspected.lock("LOCK").unwrap().is_none());
         drop(writer);
-        let readers = [inspected.lock("LOCK").unwrap().unwrap(), inspected.lock("LOCK").unwrap().unwrap()];
+        let readers = [
+            inspected.lock("LOCK").unwrap().unwrap(),
+            inspected.lock("LOCK").unwrap().unwrap(),
+        ];
         assert!(written.lock("LOCK").unwrap().is_none());
         drop(readers);
         assert!(written.lock("LOCK").unwrap().is_some());

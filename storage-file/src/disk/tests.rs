@@ -9,7 +9,10 @@ use super::*;
 #[test]
 fn open_parent_without_sync_support_succeeds() {
     let parent = fs::File::open("/proc").unwrap();
-    assert_eq!(parent.sync_all().unwrap_err().raw_os_error(), Some(rustix::io::Errno::INVAL.raw_os_error()));
+    assert_eq!(
+        parent.sync_all().unwrap_err().raw_os_error(),
+        Some(rustix::io::Errno::INVAL.raw_os_error())
+    );
     RealFolder::open(Path::new("/proc/self")).unwrap();
 }
 

@@ -114,9 +114,14 @@ pub(crate) struct Section {
 
 /// Returns an upper bound for the encoded size of a batch with these sections, in bytes.
 pub(crate) fn encoded_len(sections: &[Section]) -> usize {
-    let log_op_count = sections.iter().filter(|section| section.log_op.is_some()).count();
+    let log_op_count = sections
+        .iter()
+        .filter(|section| section.log_op.is_some())
+        .count();
     let ops = sections.iter().flat_map(|section| &section.ops);
-    HEADER_BYTES + log_op_count * operation::LOG_OP_BYTES + ops.map(operation::encoded_len).sum::<usize>()
+    HEADER_BYTES
+        + log_op_count * operation::LOG_OP_BYTES
+        + ops.map(operation::encoded_len).sum::<usize>()
 }
 
 /// Operation count and running checksum of a batch body that is being encoded.
@@ -130,7 +135,9 @@ impl Body {
     /// Appends the first of `ops` to `out`, with the following entries that fit into the same encoded operation. Returns how many of
     /// `ops` were consumed.
     pub(crate) fn push(&mut self, ops: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
-        let Some((first, following)) = ops.split_first() else { return 0 };
+        let Some((first, following)) = ops.split_first() else {
+            return 0;
+        };
         let at = out.len();
         let extra_entries = operation::encode(first, following, seed, out);
         self.record_op(&out[at..]);
@@ -185,14 +192,23 @@ impl Body {
     /// Adds the encoded operation at the front of `op` to the count and the checksum.
     fn record_op(&mut self, op: &[u8]) {
         self.op_count += 1;
-        self.ops_checksum = crc32c::crc32c_append(self.ops_checksum, &op[..operation::HEADER_BYTES]);
+        self.ops_checksum =
+            crc32c::crc32c_append(self.ops_checksum, &op[..operation::HEADER_BYTES]);
     }
 
     /// Writes the batch header into the first 48 bytes of `batch`. Returns the header's checksum.
     pub(crate) fn write_header(self, batch: &mut [u8], position: &BatchPosition) -> u32 {
         let body_bytes = (batch.len() - HEADER_BYTES) as u32;
-        let Self { op_count, ops_checksum } = self;
-        let header = BatchHeader { body_bytes, op_count, ops_checksum, ..position.header };
+        let Self {
+            op_count,
+            ops_checksum,
+        } = self;
+        let header = BatchHeader {
+            body_bytes,
+            op_count,
+            ops_checksum,
+            ..position.header
+        };
         let (bytes, checksum) = header.encode(position.seed, position.offset);
         batch[..HEADER_BYTES].copy_from_slice(&bytes);
         checksum
@@ -256,7 +272,9 @@ pub(crate) fn decode_body<'a>(
 pub(crate) fn has_valid_checksums(header: &BatchHeader, mut body: &[u8], seed: Seed) -> bool {
     let mut ops_checksum = 0;
     for _ in 0..header.op_count {
-        let Some(op_bytes) = operation::has_valid_checksums(body, seed) else { return false };
+        let Some(op_bytes) = operation::has_valid_checksums(body, seed) else {
+            return false;
+        };
         ops_checksum = crc32c::crc32c_append(ops_checksum, &body[..operation::HEADER_BYTES]);
         body = &body[op_bytes..];
     }

@@ -35,13 +35,19 @@ struct Place {
 }
 
 /// Rejects a directory other than the directory in which the log was last written, unless `is_moved` is set.
-pub(crate) fn check(directory: &dyn Folder, store: StoreId, is_moved: bool) -> Result<(), StorageError> {
+pub(crate) fn check(
+    directory: &dyn Folder,
+    store: StoreId,
+    is_moved: bool,
+) -> Result<(), StorageError> {
     let path = directory.path().join(FILE);
     // A missing or damaged file is no evidence of a copy: an old version may have written the log.
     let Some(recorded) = read(directory).map_err(StorageError::io("cannot read", &path))? else {
         return Ok(());
     };
-    let current = directory.file_number(FILE).and_then(|number| Ok((number, directory.volume()?)));
+    let current = directory
+        .file_number(FILE)
+        .and_then(|number| Ok((number, directory.volume()?)));
     let (number, volume) = current.map_err(StorageError::io("cannot stat", &path))?;
     let is_same_file = number.is_none_or(|number| is_same_file_number(recorded.number, number));
     let is_same_volume =
@@ -61,12 +67,23 @@ pub(crate) fn check(directory: &dyn Folder, store: StoreId, is_moved: bool) -> R
         remedy,
     };
     if is_same_file {
-        let (found, expected) =
-            (recorded.volume.unwrap_or_default().into(), volume.number.unwrap_or_default().into());
+        let (found, expected) = (
+            recorded.volume.unwrap_or_default().into(),
+            volume.number.unwrap_or_default().into(),
+        );
         return Err(foreign("volume", found, expected, SNAPSHOT_REMEDY));
     }
-    let remedy = if volume.renumbers { RENUMBERED_REMEDY } else { COPY_REMEDY };
-    Err(foreign("file number", recorded.number, number.unwrap_or_default(), remedy))
+    let remedy = if volume.renumbers {
+        RENUMBERED_REMEDY
+    } else {
+        COPY_REMEDY
+    };
+    Err(foreign(
+        "file number",
+        recorded.number,
+        number.unwrap_or_default(),
+        remedy,
+    ))
 }
 
 const COPY_REMEDY: &str = "it was copied or moved, or brought back from a copy: use the original, or, if this is the newest state \
@@ -103,14 +120,27 @@ fn read(directory: &dyn Folder) -> io::Result<Option<Place>> {
     let version = from.get_u32_le();
     let (store, number) = (StoreId(from.get_u128_le()), from.get_u128_le());
     let volume = from.try_get_u64_le().ok();
-    let is_known = version == if volume.is_some() { VERSION_WITH_VOLUME } else { VERSION };
-    let is_valid = content[..8] == MAGIC && is_known && checksum == crc32c::crc32c(content).to_le_bytes();
-    Ok(is_valid.then_some(Place { store, number, volume }))
+    let is_known = version
+        == if volume.is_some() {
+            VERSION_WITH_VOLUME
+        } else {
+            VERSION
+        };
+    let is_valid =
+        content[..8] == MAGIC && is_known && checksum == crc32c::crc32c(content).to_le_bytes();
+    Ok(is_valid.then_some(Place {
+        store,
+        number,
+        volume,
+    }))
 }
 
 /// Replaces `PLACE` with a new file, so that all earlier copies of the directory are rejected.
 pub(crate) fn renew(directory: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
-    write(directory, store).map_err(StorageError::io("cannot write", directory.path().join(FILE)))
+    write(directory, store).map_err(StorageError::io(
+        "cannot write",
+        directory.path().join(FILE),
+    ))
 }
 
 fn write(directory: &dyn Folder, store: StoreId) -> io::Result<()> {
@@ -122,14 +152,22 @@ fn write(directory: &dyn Folder, store: StoreId) -> io::Result<()> {
         }
         created => created?,
     };
-    let Some(number) = directory.file_number(FILE_NEW)? else { return directory.remove(FILE_NEW) };
+    let Some(number) = directory.file_number(FILE_NEW)? else {
+        return directory.remove(FILE_NEW);
+    };
     let volume = directory.volume()?.number;
     let mut bytes = Vec::with_capacity(BYTES_WITH_VOLUME as usize);
     bytes.put_slice(&MAGIC);
-    bytes.put_u32_le(if volume.is_some() { VERSION_WITH_VOLUME } else { VERSION });
+    bytes.put_u32_le(if volume.is_some() {
+        VERSION_WITH_VOLUME
+    } else {
+        VERSION
+    });
     bytes.put_u128_le(store.0);
     bytes.put_u128_le(number);
-    volume.into_iter().for_each(|volume| bytes.put_u64_le(volume));
+    volume
+        .into_iter()
+        .for_each(|volume| bytes.put_u64_le(volume));
     bytes.put_u32_le(crc32c::crc32c(&bytes));
     file.write_at(&bytes, 0)?;
     file.sync()?;

@@ -23,7 +23,8 @@ impl DecodeError {
         match self {
             // The checksum of the operation covers these fields, and is verified first. So a newer
             // version has written them.
-            Self::UnknownKind(_) | Self::Record(RecordError::Kind { .. } | RecordError::Reserved) => {
+            Self::UnknownKind(_)
+            | Self::Record(RecordError::Kind { .. } | RecordError::Reserved) => {
                 DamageKind::Undecodable
             }
             Self::Invalid(_) | Self::Record(_) => DamageKind::Lost,
@@ -48,7 +49,10 @@ impl fmt::Display for DecodeError {
         match self {
             Self::Invalid(fault) => f.write_str(fault),
             Self::UnknownKind(kind) => {
-                write!(f, "unknown kind of operation {kind}: it was written by a newer version")
+                write!(
+                    f,
+                    "unknown kind of operation {kind}: it was written by a newer version"
+                )
             }
             Self::Record(error) => error.fmt(f),
         }

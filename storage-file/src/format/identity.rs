@@ -28,7 +28,11 @@ pub(crate) fn create(
 ) -> Result<(), StorageError> {
     let mut bytes = Vec::new();
     bytes.put_slice(&MAGIC);
-    bytes.put_u32_le(if is_substitute { FORMAT_VERSION_REPLACEMENT } else { FORMAT_VERSION });
+    bytes.put_u32_le(if is_substitute {
+        FORMAT_VERSION_REPLACEMENT
+    } else {
+        FORMAT_VERSION
+    });
     bytes.put_u32_le(0);
     bytes.put_u128_le(store.0);
     bytes.put_u64_le(identity.node.0);
@@ -38,8 +42,10 @@ pub(crate) fn create(
     }
     let checksum = checksum(&bytes);
     bytes[12..16].copy_from_slice(&checksum.to_le_bytes());
-    segment::write_atomically(directory, FILE, &bytes)
-        .map_err(StorageError::io("cannot write", directory.path().join(FILE)))
+    segment::write_atomically(directory, FILE, &bytes).map_err(StorageError::io(
+        "cannot write",
+        directory.path().join(FILE),
+    ))
 }
 
 fn read(directory: &dyn Folder, name: &str) -> io::Result<Vec<u8>> {
@@ -57,11 +63,19 @@ pub(crate) fn owner(directory: &dyn Folder) -> Result<Owner, ReadError> {
         return Err(DamagedLog::lost(path, 0, fault).into());
     };
     let (oldest, supported) = (FORMAT_VERSION, FORMAT_VERSION_REPLACEMENT);
-    Ok(found.ok_or(StorageError::Version { path, found: version, oldest, supported })?)
+    Ok(found.ok_or(StorageError::Version {
+        path,
+        found: version,
+        oldest,
+        supported,
+    })?)
 }
 
 /// Reads `IDENTITY` and fails unless the log belongs to `identity`. Returns the store ID, and whether the store replaced a damaged store.
-pub(crate) fn check(directory: &dyn Folder, identity: &Identity) -> Result<(StoreId, bool), ReadError> {
+pub(crate) fn check(
+    directory: &dyn Folder,
+    identity: &Identity,
+) -> Result<(StoreId, bool), ReadError> {
     let found = owner(directory)?;
     let store = (found.store, found.is_substitute);
     let fields = [
@@ -87,7 +101,14 @@ pub(crate) fn check(directory: &dyn Folder, identity: &Identity) -> Result<(Stor
     for (field, found, expected, remedy) in fields {
         if found != expected {
             let path = directory.path().to_owned();
-            return Err(StorageError::Foreign { path, field, found, expected, remedy }.into());
+            return Err(StorageError::Foreign {
+                path,
+                field,
+                found,
+                expected,
+                remedy,
+            }
+            .into());
         }
     }
     Ok(store)
@@ -104,9 +125,16 @@ pub(crate) fn engine_of(directory: &dyn Folder) -> Result<Option<String>, Storag
         return Ok(Some(found.engine));
     }
     // The log that replaces a quarantined log must have the same engine.
-    let names = directory.list().map_err(StorageError::io("cannot list", directory.path()))?;
-    let aside = names.iter().filter(|name| name.starts_with(FILE) && name.ends_with(ASIDE));
-    Ok(aside.filter_map(|name| read_valid_owner(directory, name).ok()?).map(|found| found.engine).next())
+    let names = directory
+        .list()
+        .map_err(StorageError::io("cannot list", directory.path()))?;
+    let aside = names
+        .iter()
+        .filter(|name| name.starts_with(FILE) && name.ends_with(ASIDE));
+    Ok(aside
+        .filter_map(|name| read_valid_owner(directory, name).ok()?)
+        .map(|found| found.engine)
+        .next())
 }
 
 /// Returns the content of the identity file `name`, or `None` if the file is missing, damaged or of a newer version.
@@ -114,7 +142,8 @@ fn read_valid_owner(directory: &dyn Folder, name: &str) -> Result<Option<Owner>,
     match read(directory, name) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         read => {
-            let bytes = read.map_err(StorageError::io("cannot read", directory.path().join(name)))?;
+            let bytes =
+                read.map_err(StorageError::io("cannot read", directory.path().join(name)))?;
             Ok(decode(&bytes).and_then(|(_, found)| found))
         }
     }
@@ -146,7 +175,16 @@ fn decode(bytes: &[u8]) -> Option<(u32, Option<Owner>)> {
     let cluster = take_name(&mut from)?;
     let engine = take_name(&mut from)?;
     let is_substitute = version == FORMAT_VERSION_REPLACEMENT;
-    from.is_empty().then_some((version, Some(Owner { store, is_substitute, node, cluster, engine })))
+    from.is_empty().then_some((
+        version,
+        Some(Owner {
+            store,
+            is_substitute,
+            node,
+            cluster,
+            engine,
+        }),
+    ))
 }
 
 fn take_name(from: &mut &[u8]) -> Option<String> {

@@ -52,7 +52,10 @@ pub(crate) struct LogId {
 
 impl LogId {
     /// The log of group 0, which is selected at the start of every batch.
-    pub(crate) const FIRST: Self = Self { group: GroupId::ZERO, number: 0 };
+    pub(crate) const FIRST: Self = Self {
+        group: GroupId::ZERO,
+        number: 0,
+    };
 
     /// Returns the operation that must precede this log's operations in a batch, or `None` for group 0.
     pub(crate) fn selection(self) -> Option<LogOp> {
@@ -67,8 +70,11 @@ impl LogId {
     /// Inverts [`store`](Self::store). Returns `None` if `store` belongs to another directory.
     pub(crate) fn of_store(store: StoreId, directory_store: StoreId) -> Option<Self> {
         let bits = store.0 ^ directory_store.0;
-        Some(Self { group: GroupId(bits as u32), number: u64::try_from(bits >> 32).ok()? })
-            .filter(|id| id.is_valid())
+        Some(Self {
+            group: GroupId(bits as u32),
+            number: u64::try_from(bits >> 32).ok()?,
+        })
+        .filter(|id| id.is_valid())
     }
 
     const fn is_valid(self) -> bool {
@@ -102,8 +108,13 @@ impl LogOp {
         let number = take_u64(&mut payload)?;
         match kind {
             _ if !payload.is_empty() => Err(TOO_LONG.to_owned()),
-            REMOVE if number <= LOG_NUMBER_MAX => Ok(Self::Remove { group, removals: number }),
-            SELECT if LogId { group, number }.is_valid() => Ok(Self::Select(LogId { group, number })),
+            REMOVE if number <= LOG_NUMBER_MAX => Ok(Self::Remove {
+                group,
+                removals: number,
+            }),
+            SELECT if LogId { group, number }.is_valid() => {
+                Ok(Self::Select(LogId { group, number }))
+            }
             _ => Err(format!("no log of group {group} has the number {number}")),
         }
     }
@@ -144,15 +155,29 @@ pub(crate) fn encode(op: &Op, following: &[Op], seed: Seed, out: &mut Vec<u8>) -
 fn encode_entries(first: &Entry, following: &[Op], seed: Seed, out: &mut Vec<u8>) -> usize {
     let start = out.len();
     out.put_slice(&[0; HEADER_BYTES]);
-    let entries = following.iter().map_while(|op| if let Op::Put(next) = op { Some(next) } else { None });
+    let entries = following.iter().map_while(|op| {
+        if let Op::Put(next) = op {
+            Some(next)
+        } else {
+            None
+        }
+    });
     let extra_entries = run::encode(first, &mut entries.peekable(), RUN_BYTES_MAX, out);
     let (bytes, payload) = out[start..].split_at_mut(HEADER_BYTES);
     let mut header = Header::new(PUT, payload);
     if extra_entries > 0 {
-        let following = following[..extra_entries.into()]
-            .iter()
-            .filter_map(|op| if let Op::Put(entry) = op { Some(entry) } else { None });
-        header.set_joint_checksum(extra_entries, std::iter::once(first).chain(following), payload);
+        let following = following[..extra_entries.into()].iter().filter_map(|op| {
+            if let Op::Put(entry) = op {
+                Some(entry)
+            } else {
+                None
+            }
+        });
+        header.set_joint_checksum(
+            extra_entries,
+            std::iter::once(first).chain(following),
+            payload,
+        );
     }
     bytes.copy_from_slice(&header.with_checksum(seed, payload));
     out.resize(out.len().next_multiple_of(8), 0);
@@ -211,7 +236,8 @@ impl Header {
         entries: impl Iterator<Item = &'a Entry>,
         payload: &[u8],
     ) {
-        let has_own_checksums = payload.len() / (usize::from(extra_entries) + 1) >= OWN_CHECKSUM_BYTES_MIN;
+        let has_own_checksums =
+            payload.len() / (usize::from(extra_entries) + 1) >= OWN_CHECKSUM_BYTES_MIN;
         let joint = if has_own_checksums {
             let mut joint = Joint::default();
             entries.for_each(|entry| joint.push(entry.checksum));
@@ -259,7 +285,11 @@ impl Header {
     /// Returns the length of the payload prefix that the header checksum covers.
     const fn covered_len(&self) -> usize {
         let len = self.payload_len();
-        if self.kind() == PUT && len > record::HEADER_BYTES { record::HEADER_BYTES } else { len }
+        if self.kind() == PUT && len > record::HEADER_BYTES {
+            record::HEADER_BYTES
+        } else {
+            len
+        }
     }
 
     /// Returns the header bytes with the checksum for a segment with `seed`.
@@ -280,7 +310,11 @@ impl Header {
         } else {
             crc32c::crc32c_append(crc32c::crc32c_append(seed.0, &self.0[..8]), covered)
         };
-        if self.extra_entries() == 0 { checksum } else { crc32c::crc32c_append(checksum, &self.0[12..]) }
+        if self.extra_entries() == 0 {
+            checksum
+        } else {
+            crc32c::crc32c_append(checksum, &self.0[12..])
+        }
     }
 }
 
@@ -317,13 +351,17 @@ pub(crate) fn decode(bytes: &[u8], seed: Seed) -> Result<(DecodedOp<'_>, usize),
     let op_bytes = header.padded_len();
     match header.kind() {
         PUT => {}
-        kind @ (SELECT | REMOVE) => return Ok((DecodedOp::Log(LogOp::decode(kind, payload)?), op_bytes)),
+        kind @ (SELECT | REMOVE) => {
+            return Ok((DecodedOp::Log(LogOp::decode(kind, payload)?), op_bytes));
+        }
         kind => return Ok((DecodedOp::Other(decode_other(kind, payload)?), op_bytes)),
     }
     let entries = Run::decode(payload, header.extra_entries()).map_err(DecodeError::Record)?;
     if header.extra_entries() > 0 {
         let entry_range = || format!("entries {} to {}", entries.first().index, entries.last());
-        let found = header.joint_checksum(payload).map_err(|error| format!("{}: {error}", entry_range()))?;
+        let found = header
+            .joint_checksum(payload)
+            .map_err(|error| format!("{}: {error}", entry_range()))?;
         compare_checksums(found, header.number_at(12), || entry_range() + " have")?;
     }
     Ok((DecodedOp::Put(entries), op_bytes))
@@ -352,12 +390,20 @@ fn decode_other(kind: u8, mut payload: &[u8]) -> Result<Op, DecodeError> {
             let (index, generation) = take_position(&mut payload)?;
             let membership = Membership::decode(std::mem::take(&mut payload));
             let membership = membership.map_err(|error| error.to_string())?;
-            Op::SnapshotMark(SnapshotMark { index, generation, membership })
+            Op::SnapshotMark(SnapshotMark {
+                index,
+                generation,
+                membership,
+            })
         }
         WATERMARK => Op::Watermark(Index(take_u64(&mut payload)?)),
         _ => return Err(DecodeError::UnknownKind(kind)),
     };
-    if payload.is_empty() { Ok(op) } else { Err(TOO_LONG.into()) }
+    if payload.is_empty() {
+        Ok(op)
+    } else {
+        Err(TOO_LONG.into())
+    }
 }
 
 /// Returns the first index, last index and length of the entry operation at the front of `bytes`, even if the bodies are damaged. Used to
@@ -377,13 +423,19 @@ pub(crate) fn decode_indices(bytes: &[u8], seed: Seed) -> Option<(Index, Index, 
 /// Verifies the operation header at the front of `bytes`, and returns it with the payload.
 #[inline]
 fn split_header(bytes: &[u8], seed: Seed) -> Result<(Header, &[u8]), String> {
-    let (header, following) = bytes.split_first_chunk().ok_or("an operation is cut short")?;
+    let (header, following) = bytes
+        .split_first_chunk()
+        .ok_or("an operation is cut short")?;
     let header = Header(*header);
-    let payload = following.get(..header.payload_len()).ok_or("an operation is cut short")?;
+    let payload = following
+        .get(..header.payload_len())
+        .ok_or("an operation is cut short")?;
     if header.padded_len() > bytes.len() {
         return Err("an operation is cut short".to_owned());
     }
-    compare_checksums(header.checksum(seed, payload), header.number_at(8), || "an operation has".to_owned())?;
+    compare_checksums(header.checksum(seed, payload), header.number_at(8), || {
+        "an operation has".to_owned()
+    })?;
     Ok((header, payload))
 }
 
@@ -391,7 +443,10 @@ fn compare_checksums(found: u32, stored: u32, what: impl Fn() -> String) -> Resu
     if found == stored {
         return Ok(());
     }
-    Err(format!("{} checksum {found:08x} instead of {stored:08x}", what()))
+    Err(format!(
+        "{} checksum {found:08x} instead of {stored:08x}",
+        what()
+    ))
 }
 
 const TOO_LONG: &str = "an operation is longer than its kind allows";
@@ -402,7 +457,10 @@ fn take_u64(payload: &mut &[u8]) -> Result<u64, String> {
 }
 
 fn take_position(payload: &mut &[u8]) -> Result<(Index, Generation), String> {
-    Ok((Index(take_u64(payload)?), Generation::decode(payload).map_err(|_| TOO_SHORT)?))
+    Ok((
+        Index(take_u64(payload)?),
+        Generation::decode(payload).map_err(|_| TOO_SHORT)?,
+    ))
 }
 
 #[cfg(test)]

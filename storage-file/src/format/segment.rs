@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::{lock};
 use bytes::{Buf, BufMut};
+use consensus_api::internal::lock;
 use consensus_api::{StorageError, StoreId};
 
 use crate::disk::{File, Folder};
@@ -87,12 +87,19 @@ impl SegmentHeader {
         if page.iter().all(|byte| *byte == 0) {
             return Err(HeaderProblem::Blank);
         }
-        let copies = [&page[..FIELDS_BYTES], &page[COPY_AT..COPY_AT + FIELDS_BYTES]];
+        let copies = [
+            &page[..FIELDS_BYTES],
+            &page[COPY_AT..COPY_AT + FIELDS_BYTES],
+        ];
         // One valid copy is enough, even if a torn write left the spare's magic in the other copy.
         let found = copies.into_iter().find_map(Self::decode_fields);
         found.unwrap_or_else(|| {
             let is_spare = copies.iter().any(|copy| copy.starts_with(&SPARE_MAGIC));
-            Err(if is_spare { HeaderProblem::Spare } else { HeaderProblem::Damaged })
+            Err(if is_spare {
+                HeaderProblem::Spare
+            } else {
+                HeaderProblem::Damaged
+            })
         })
     }
 
@@ -111,8 +118,15 @@ impl SegmentHeader {
             return Some(Err(HeaderProblem::Version(version)));
         }
         let store = StoreId(from.get_u128_le());
-        let [seq, salt, prepared_bytes, prev_end, prev_last_batch, first_batch, oldest_needed] =
-            std::array::from_fn(|_| from.get_u64_le());
+        let [
+            seq,
+            salt,
+            prepared_bytes,
+            prev_end,
+            prev_last_batch,
+            first_batch,
+            oldest_needed,
+        ] = std::array::from_fn(|_| from.get_u64_le());
         let header = Self {
             version,
             store,
@@ -183,26 +197,50 @@ enum Handle {
 
 impl Segment {
     /// Creates a segment from its header and its open file.
-    pub(crate) fn new(header: SegmentHeader, checksum: u32, path: PathBuf, file: Arc<dyn File>) -> Self {
+    pub(crate) fn new(
+        header: SegmentHeader,
+        checksum: u32,
+        path: PathBuf,
+        file: Arc<dyn File>,
+    ) -> Self {
         let (seed, file) = (Seed::of(header.salt), Mutex::new(Handle::Open(file)));
-        Self { header, checksum, seed, path, extents: AtomicU64::new(0), file }
+        Self {
+            header,
+            checksum,
+            seed,
+            path,
+            extents: AtomicU64::new(0),
+            file,
+        }
     }
 
     /// Opens the segment `seq`. Returns `None` if the file is a spare.
     pub(crate) fn open(directory: &dyn Folder, seq: u64) -> Result<Option<Self>, ReadError> {
         let name = file_name(seq);
         let path = directory.path().join(&name);
-        let file = directory.open(&name).map_err(StorageError::io("cannot open", &path))?;
-        let size = file.size().map_err(StorageError::io("cannot read", &path))?;
+        let file = directory
+            .open(&name)
+            .map_err(StorageError::io("cannot open", &path))?;
+        let size = file
+            .size()
+            .map_err(StorageError::io("cannot read", &path))?;
         let mut page = vec![0; HEADER_BYTES.min(size) as usize];
-        file.read_at(&mut page, 0).map_err(StorageError::io("cannot read", &path))?;
+        file.read_at(&mut page, 0)
+            .map_err(StorageError::io("cannot read", &path))?;
         let (header, checksum) = match SegmentHeader::decode(&page) {
             Ok(found) => found,
             Err(HeaderProblem::Spare) => return Ok(None),
             Err(HeaderProblem::Blank) => return Self::open_blank(&*file, size, path),
             Err(HeaderProblem::Version(found)) => {
-                let (oldest, supported) = (FORMAT_VERSION_MIN.into(), FORMAT_VERSION_WITH_GROUPS.into());
-                return Err(StorageError::Version { path, found: found.into(), oldest, supported }.into());
+                let (oldest, supported) =
+                    (FORMAT_VERSION_MIN.into(), FORMAT_VERSION_WITH_GROUPS.into());
+                return Err(StorageError::Version {
+                    path,
+                    found: found.into(),
+                    oldest,
+                    supported,
+                }
+                .into());
             }
             Err(HeaderProblem::Damaged) => return Err(damaged(path, "its header is invalid")),
         };
@@ -219,9 +257,13 @@ impl Segment {
         let mut bytes = vec![0; BLANK_BYTES];
         for at in (0..size).step_by(BLANK_BYTES) {
             let chunk = &mut bytes[..(size - at).min(BLANK_BYTES as u64) as usize];
-            file.read_at(chunk, at).map_err(StorageError::io("cannot read", &path))?;
+            file.read_at(chunk, at)
+                .map_err(StorageError::io("cannot read", &path))?;
             if chunk.iter().any(|byte| *byte != 0) {
-                return Err(damaged(path, "its header is zeroed, though data follows it"));
+                return Err(damaged(
+                    path,
+                    "its header is zeroed, though data follows it",
+                ));
             }
         }
         Ok(None)
@@ -252,7 +294,12 @@ impl Segment {
 
 /// Returns the error for a segment that cannot be read at all.
 pub(crate) fn damaged(file: PathBuf, problem: &str) -> ReadError {
-    DamagedLog::lost(file, 0, format!("{problem}, so none of the entries in this segment can be read")).into()
+    DamagedLog::lost(
+        file,
+        0,
+        format!("{problem}, so none of the entries in this segment can be read"),
+    )
+    .into()
 }
 
 /// File name suffix of a file that was set aside. The store ID precedes the suffix.
@@ -280,17 +327,26 @@ pub(crate) fn file_name(seq: u64) -> String {
 
 /// Parses a segment file name into the segment number.
 pub(crate) fn seq_of(name: &str) -> Option<u64> {
-    let digits = name.strip_suffix(".wal").filter(|digits| digits.len() == 16)?;
+    let digits = name
+        .strip_suffix(".wal")
+        .filter(|digits| digits.len() == 16)?;
     u64::from_str_radix(digits, 16).ok()
 }
 
 /// Returns the largest file length that the segment header or a batch header in `bytes` records.
 pub(crate) fn stated_bytes(bytes: &[u8]) -> u64 {
-    let header = bytes.get(..HEADER_BYTES as usize).and_then(|page| SegmentHeader::decode(page).ok());
+    let header = bytes
+        .get(..HEADER_BYTES as usize)
+        .and_then(|page| SegmentHeader::decode(page).ok());
     let Some((header, _)) = header else { return 0 };
     let seed = Seed::of(header.salt);
     let batches = (HEADER_BYTES..bytes.len() as u64).step_by(batch::ALIGNMENT as usize);
     let found = batches.filter_map(|at| BatchHeader::decode(&bytes[at as usize..], seed, at));
-    let pages = found.map(|(batch, _)| batch.file_pages).max().unwrap_or_default();
-    header.prepared_bytes.max(u64::from(pages) * batch::PAGE_BYTES)
+    let pages = found
+        .map(|(batch, _)| batch.file_pages)
+        .max()
+        .unwrap_or_default();
+    header
+        .prepared_bytes
+        .max(u64::from(pages) * batch::PAGE_BYTES)
 }

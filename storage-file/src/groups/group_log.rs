@@ -6,7 +6,8 @@ use std::task::{Context, Poll};
 
 use consensus_api::health::Findings;
 use consensus_api::{
-    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StorageError, WriteSeq,
+    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StorageError,
+    WriteSeq,
 };
 
 use super::shared_log::{Progress, SharedLog, Waiter};
@@ -28,11 +29,21 @@ pub struct GroupLog {
 
 impl GroupLog {
     pub(super) const fn new(shared: Arc<SharedLog>, id: LogId, progress: Arc<Progress>) -> Self {
-        Self { shared, id, progress, reported: None, is_poisoned: false }
+        Self {
+            shared,
+            id,
+            progress,
+            reported: None,
+            is_poisoned: false,
+        }
     }
 
     fn check(&self) -> Result<(), StorageError> {
-        if self.is_poisoned { Err(StorageError::Poisoned) } else { self.shared.check() }
+        if self.is_poisoned {
+            Err(StorageError::Poisoned)
+        } else {
+            self.shared.check()
+        }
     }
 }
 
@@ -41,13 +52,21 @@ impl LogStorage for GroupLog {
 
     fn attach(&mut self, _: &Identity) -> Result<Recovered, StorageError> {
         snapshots::remove_leftovers(&self.shared, self.id)?;
-        let summary = self.shared.log.resources.shared.logs().get(self.id).map(|log| log.summary.clone());
+        let summary = self
+            .shared
+            .log
+            .resources
+            .shared
+            .logs()
+            .get(self.id)
+            .map(|log| log.summary.clone());
         Ok(Recovered {
             store: self.id.store(self.shared.store),
             outline: summary.unwrap_or_default(),
             // The groups of the damaged store are unknown. If every group counted as lost forever, such hosts could never bootstrap a new
             // group.
-            is_substitute: self.shared.is_substitute && (self.id == LogId::FIRST || self.shared.is_new),
+            is_substitute: self.shared.is_substitute
+                && (self.id == LogId::FIRST || self.shared.is_new),
             notes: Vec::new(),
         })
     }
@@ -60,7 +79,8 @@ impl LogStorage for GroupLog {
         }
         // An empty batch needs no write and no sync.
         let selection = self.id.selection().filter(|_| !batch.is_empty());
-        self.shared.submit(selection, &batch, Waiter::Group(self.progress.clone(), seq));
+        self.shared
+            .submit(selection, &batch, Waiter::Group(self.progress.clone(), seq));
         Ok(())
     }
 
@@ -71,7 +91,9 @@ impl LogStorage for GroupLog {
         self.check()?;
         let durable = self.progress.durable();
         let reported = std::mem::replace(&mut self.reported, durable);
-        durable.filter(|_| durable != reported).map_or(Poll::Pending, |seq| Poll::Ready(Ok(seq)))
+        durable
+            .filter(|_| durable != reported)
+            .map_or(Poll::Pending, |seq| Poll::Ready(Ok(seq)))
     }
 
     fn room(&self) -> DiskSpace {
@@ -79,15 +101,27 @@ impl LogStorage for GroupLog {
     }
 
     fn check_health(&self, findings: &mut Findings) {
-        self.shared.log.resources.shared.check_health(self.id, findings);
+        self.shared
+            .log
+            .resources
+            .shared
+            .check_health(self.id, findings);
     }
 
     fn needed_repair(&self) -> Repair {
-        self.shared.log.resources.shared.damage.needed_repair(self.id)
+        self.shared
+            .log
+            .resources
+            .shared
+            .damage
+            .needed_repair(self.id)
     }
 
     fn reader(&self) -> FileReader {
-        FileReader { log: self.id, ..self.shared.log.reader() }
+        FileReader {
+            log: self.id,
+            ..self.shared.log.reader()
+        }
     }
 
     fn snapshots(&self) -> Box<dyn SnapshotStorage> {
@@ -106,6 +140,8 @@ impl Drop for GroupLog {
 
 impl fmt::Debug for GroupLog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("GroupLog").field("group", &self.id.group).finish_non_exhaustive()
+        f.debug_struct("GroupLog")
+            .field("group", &self.id.group)
+            .finish_non_exhaustive()
     }
 }

@@ -54,7 +54,10 @@ impl SharedFileLog {
     ///
     /// # Errors
     /// See [`FileLog::open_with_config`].
-    pub fn open_with_config(path: impl AsRef<Path>, config: FileLogConfig) -> Result<Self, StorageError> {
+    pub fn open_with_config(
+        path: impl AsRef<Path>,
+        config: FileLogConfig,
+    ) -> Result<Self, StorageError> {
         FileLog::open_with_config(path, config).map(Self::from_log)
     }
 
@@ -62,12 +65,20 @@ impl SharedFileLog {
     ///
     /// # Errors
     /// See [`FileLog::open_with_config`].
-    pub fn open_in(directory: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
+    pub fn open_in(
+        directory: Arc<dyn Folder>,
+        config: FileLogConfig,
+    ) -> Result<Self, StorageError> {
         FileLog::open_in_with_config(directory, config).map(Self::from_log)
     }
 
     fn from_log(log: FileLog) -> Self {
-        Self { shared: Arc::new(SharedLog::new(log)), logs: BTreeMap::new(), removals: 0, is_attached: false }
+        Self {
+            shared: Arc::new(SharedLog::new(log)),
+            logs: BTreeMap::new(),
+            removals: 0,
+            is_attached: false,
+        }
     }
 
     /// Fails unless the storage is attached and healthy, and the log of `group` is closed.
@@ -76,7 +87,10 @@ impl SharedFileLog {
             return Err(NOT_ATTACHED);
         }
         self.shared.check()?;
-        if self.progress(group).is_some_and(|progress| progress.is_open()) {
+        if self
+            .progress(group)
+            .is_some_and(|progress| progress.is_open())
+        {
             return Err(StorageError::Unsupported {
                 what: "the log of this group is open; stop the group first",
             });
@@ -85,7 +99,9 @@ impl SharedFileLog {
     }
 
     fn progress(&self, group: GroupId) -> Option<Arc<Progress>> {
-        self.logs.get(&group).and_then(|(_, progress)| progress.upgrade())
+        self.logs
+            .get(&group)
+            .and_then(|(_, progress)| progress.upgrade())
     }
 
     fn wake_all(&self) {
@@ -96,18 +112,29 @@ impl SharedFileLog {
     }
 
     /// Queues the removal of a group's log. `done` is notified once the removal is durable.
-    fn begin_removal(&mut self, group: GroupId, done: oneshot::Sender<()>) -> Result<(), StorageError> {
+    fn begin_removal(
+        &mut self,
+        group: GroupId,
+        done: oneshot::Sender<()>,
+    ) -> Result<(), StorageError> {
         self.check_closed(group)?;
         if group == GroupId::ZERO {
             return Err(StorageError::Unsupported {
                 what: "the log of group 0 is removed only with its directory",
             });
         }
-        let removed = self.logs.remove(&group).map(|(number, _)| LogId { group, number });
+        let removed = self
+            .logs
+            .remove(&group)
+            .map(|(number, _)| LogId { group, number });
         self.removals += u64::from(removed.is_some());
         // If the group has no log, the caller still waits for an earlier removal to become durable.
-        let log_op = removed.map(|_| LogOp::Remove { group, removals: self.removals });
-        self.shared.submit(log_op, &Batch::new(), Waiter::Removal(removed, done));
+        let log_op = removed.map(|_| LogOp::Remove {
+            group,
+            removals: self.removals,
+        });
+        self.shared
+            .submit(log_op, &Batch::new(), Waiter::Removal(removed, done));
         Ok(())
     }
 }
@@ -120,7 +147,9 @@ impl GroupStorage for SharedFileLog {
     }
 
     fn attach(&mut self, identity: &Identity) -> Result<RecoveredGroups, StorageError> {
-        let already_attached = StorageError::Unsupported { what: "a log can be attached only once" };
+        let already_attached = StorageError::Unsupported {
+            what: "a log can be attached only once",
+        };
         let shared = Arc::get_mut(&mut self.shared).ok_or(already_attached)?;
         let store_before = identity::store_of(&*shared.log.resources.directory)?;
         let recovered = shared.log.attach_logs(identity, true)?;
@@ -130,7 +159,9 @@ impl GroupStorage for SharedFileLog {
         let found = logs.iter().filter(|(id, _)| {
             *id != LogId::FIRST || recovered.outline != consensus_api::LogSummary::default()
         });
-        self.logs = found.map(|(id, _)| (id.group, (id.number, Weak::new()))).collect();
+        self.logs = found
+            .map(|(id, _)| (id.group, (id.number, Weak::new())))
+            .collect();
         self.removals = logs.removals();
         drop(logs);
         // A crash may leave a log with a snapshot but without a batch. Create such logs again.
@@ -160,10 +191,15 @@ impl GroupStorage for SharedFileLog {
         let known_number = self.logs.get(&group).map(|(number, _)| *number);
         // The store ID derives from this number. After a crash before the log's first write, the ID changes only if a log was removed in
         // between.
-        let number = if group == GroupId::ZERO { 0 } else { known_number.unwrap_or(self.removals) };
+        let number = if group == GroupId::ZERO {
+            0
+        } else {
+            known_number.unwrap_or(self.removals)
+        };
         let (id, progress) = (LogId { group, number }, Arc::new(Progress::open()));
         if known_number.is_none() {
-            self.shared.submit(id.selection(), &Batch::new(), Waiter::None);
+            self.shared
+                .submit(id.selection(), &Batch::new(), Waiter::None);
         }
         self.logs.insert(group, (number, Arc::downgrade(&progress)));
         Ok(GroupLog::new(self.shared.clone(), id, progress))
@@ -178,7 +214,11 @@ impl GroupStorage for SharedFileLog {
         })
     }
 
-    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
+    fn poll_work(
+        &mut self,
+        cx: &mut Context<'_>,
+        overdue: &mut Vec<GroupId>,
+    ) -> Result<(), StorageError> {
         self.shared.check()?;
         self.shared.begin_writing(cx.waker());
         let writer = &self.shared.log.resources.shared;

@@ -61,7 +61,11 @@ pub(super) struct Progress {
 
 impl Progress {
     pub(super) fn open() -> Self {
-        Self { durable: AtomicU64::new(0), is_open: AtomicBool::new(true), waker: AtomicWaker::new() }
+        Self {
+            durable: AtomicU64::new(0),
+            is_open: AtomicBool::new(true),
+            waker: AtomicWaker::new(),
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -73,7 +77,10 @@ impl Progress {
     }
 
     pub(super) fn durable(&self) -> Option<WriteSeq> {
-        self.durable.load(Ordering::Acquire).checked_sub(1).map(WriteSeq)
+        self.durable
+            .load(Ordering::Acquire)
+            .checked_sub(1)
+            .map(WriteSeq)
     }
 
     pub(super) fn wake(&self) {
@@ -102,7 +109,12 @@ impl SharedLog {
     pub(super) fn submit(&self, log_op: Option<LogOp>, batch: &Batch, waiter: Waiter) {
         let mut in_flight = lock(&self.in_flight);
         in_flight.last.0 += 1;
-        self.log.queue.push(in_flight.last, log_op, batch, self.log.resources.shared.seed());
+        self.log.queue.push(
+            in_flight.last,
+            log_op,
+            batch,
+            self.log.resources.shared.seed(),
+        );
         in_flight.waiters.push_back(waiter);
         in_flight.needs_wakeup = true;
         let waker = in_flight.waker.take();
@@ -115,7 +127,10 @@ impl SharedLog {
     /// Starts writing the queued batches, and registers `task` to be woken by the next `submit`.
     pub(super) fn begin_writing(&self, task: &Waker) {
         let mut in_flight = lock(&self.in_flight);
-        in_flight.waker.get_or_insert_with(|| task.clone()).clone_from(task);
+        in_flight
+            .waker
+            .get_or_insert_with(|| task.clone())
+            .clone_from(task);
         let needs_wakeup = std::mem::take(&mut in_flight.needs_wakeup);
         drop(in_flight);
         match &self.log.writer_thread {
@@ -128,19 +143,26 @@ impl SharedLog {
     /// Writes the queued batches on the calling thread, unless all batches of the group with `progress` are written already.
     pub(super) fn write_now(&self, progress: &Arc<Progress>) -> Result<(), StorageError> {
         let in_flight = lock(&self.in_flight);
-        let is_of_group =
-            |waiter: &Waiter| matches!(waiter, Waiter::Group(waiting, _) if Arc::ptr_eq(waiting, progress));
-        let Some(later_batches) = in_flight.waiters.iter().rev().position(is_of_group) else { return Ok(()) };
+        let is_of_group = |waiter: &Waiter| matches!(waiter, Waiter::Group(waiting, _) if Arc::ptr_eq(waiting, progress));
+        let Some(later_batches) = in_flight.waiters.iter().rev().position(is_of_group) else {
+            return Ok(());
+        };
         let last = WriteSeq(in_flight.last.0 - later_batches as u64);
         drop(in_flight);
         let writer = &self.log.resources.shared;
         if !writer.has_written(last)? {
-            self.log.writer_thread.as_ref().ok_or(NOT_ATTACHED)?.write_on_caller();
+            self.log
+                .writer_thread
+                .as_ref()
+                .ok_or(NOT_ATTACHED)?
+                .write_on_caller();
         }
         if writer.has_written(last)? {
             return Ok(());
         }
-        Err(StorageError::Full { path: self.log.resources.directory.path().to_owned() })
+        Err(StorageError::Full {
+            path: self.log.resources.directory.path().to_owned(),
+        })
     }
 
     /// Notifies the waiters of all batches up to `durable`.
@@ -156,7 +178,9 @@ impl SharedLog {
         // Do all stores before the wake-ups: unlike wake-ups, the stores can overlap their cache misses.
         for waiter in &durable_waiters {
             if let Waiter::Group(progress, seq) = waiter {
-                progress.durable.store(seq.0.saturating_add(1), Ordering::Release);
+                progress
+                    .durable
+                    .store(seq.0.saturating_add(1), Ordering::Release);
             }
         }
         let mut wakers = Vec::with_capacity(durable_waiters.len());
@@ -178,7 +202,9 @@ impl SharedLog {
 
     /// Returns the recorded failure, if any. Every group gets the original error.
     pub(super) fn check(&self) -> Result<(), StorageError> {
-        self.failure.get().map_or(Ok(()), |failure| Err(failure.clone()))
+        self.failure
+            .get()
+            .map_or(Ok(()), |failure| Err(failure.clone()))
     }
 
     pub(super) fn disk_space(&self) -> DiskSpace {

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use async_trait::async_trait;
 use consensus_api::internal::lock;
 use consensus_api::{
-    GroupId, IncomingSnapshot, Index, SnapshotMark, SnapshotReader, SnapshotStorage, SnapshotWriter,
-    StorageError, StoreId,
+    GroupId, IncomingSnapshot, Index, SnapshotMark, SnapshotReader, SnapshotStorage,
+    SnapshotWriter, StorageError, StoreId,
 };
 use futures::channel::oneshot;
 
@@ -38,14 +38,24 @@ pub(super) struct SnapshotDirectories {
 
 impl SnapshotDirectories {
     pub(super) fn new(first: FileSnapshots) -> Self {
-        Self { first, logs: Mutex::default() }
+        Self {
+            first,
+            logs: Mutex::default(),
+        }
     }
 
     /// Returns the snapshot storage for the directory of the log `id`.
     fn for_log(&self, id: LogId, store: StoreId) -> FileSnapshots {
-        let FileSnapshots { directory, shared, io_thread, recycled, temporary_files_created, .. } =
-            &self.first;
-        let directory = SnapshotDirectory::new(directory.root.clone(), Some(directory_name(id, store)));
+        let FileSnapshots {
+            directory,
+            shared,
+            io_thread,
+            recycled,
+            temporary_files_created,
+            ..
+        } = &self.first;
+        let directory =
+            SnapshotDirectory::new(directory.root.clone(), Some(directory_name(id, store)));
         FileSnapshots {
             directory,
             log: id,
@@ -69,7 +79,8 @@ impl GroupSnapshots {
 
     fn files(&self) -> &FileSnapshots {
         lock(&self.directories.logs).insert(self.id);
-        self.files.get_or_init(|| Box::new(self.directories.for_log(self.id, self.store)))
+        self.files
+            .get_or_init(|| Box::new(self.directories.for_log(self.id, self.store)))
     }
 }
 
@@ -83,14 +94,19 @@ impl SnapshotStorage for GroupSnapshots {
         self.files().begin(mark).await
     }
 
-    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(
+        &self,
+        incoming: &IncomingSnapshot,
+    ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.files().receive(incoming).await
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         // If the log records a snapshot, the directory has been lost, which `latest` reports as damage.
         let has_directory = lock(&self.directories.logs).contains(&self.id);
-        if !has_directory && snapshots::logged_index(&self.directories.first.shared, self.id) == Index::ZERO {
+        if !has_directory
+            && snapshots::logged_index(&self.directories.first.shared, self.id) == Index::ZERO
+        {
             return Ok(None);
         }
         self.directories.for_log(self.id, self.store).latest().await
@@ -108,21 +124,33 @@ fn owner(name: &str, store: StoreId) -> Option<LogId> {
 /// but no batch: a snapshot may finish before the batch that creates its log is durable.
 pub(super) fn recover_directories(shared: &SharedLog) -> Result<Vec<LogId>, StorageError> {
     let root = &*shared.log.resources.directory;
-    let names = root.folder(DIRECTORY).and_then(|directory| directory.folders());
+    let names = root
+        .folder(DIRECTORY)
+        .and_then(|directory| directory.folders());
     let names = names.map_err(StorageError::io("cannot list", root.path().join(DIRECTORY)))?;
-    let found: BTreeSet<LogId> = names.iter().filter_map(|name| owner(name, shared.store)).collect();
+    let found: BTreeSet<LogId> = names
+        .iter()
+        .filter_map(|name| owner(name, shared.store))
+        .collect();
     let logs = shared.log.resources.shared.logs();
-    let unwritten =
-        found.iter().filter(|id| logs.of_group(id.group).is_none() && id.number >= logs.removals());
+    let unwritten = found
+        .iter()
+        .filter(|id| logs.of_group(id.group).is_none() && id.number >= logs.removals());
     // Keep the newest log of each group.
     let unwritten: BTreeMap<GroupId, LogId> = unwritten.map(|id| (id.group, *id)).collect();
-    let (live_logs, removed_logs): (BTreeSet<_>, _) =
-        found.into_iter().partition(|id| logs.get(*id).is_some() || unwritten.get(&id.group) == Some(id));
+    let (live_logs, removed_logs): (BTreeSet<_>, _) = found
+        .into_iter()
+        .partition(|id| logs.get(*id).is_some() || unwritten.get(&id.group) == Some(id));
     drop(logs);
     *lock(&shared.snapshot_directories.logs) = live_logs;
-    for name in removed_logs.into_iter().map(|id| directory_name(id, shared.store)) {
-        remove_directory(root, &name)
-            .map_err(StorageError::io("cannot remove", root.path().join(DIRECTORY).join(name)))?;
+    for name in removed_logs
+        .into_iter()
+        .map(|id| directory_name(id, shared.store))
+    {
+        remove_directory(root, &name).map_err(StorageError::io(
+            "cannot remove",
+            root.path().join(DIRECTORY).join(name),
+        ))?;
     }
     Ok(unwritten.into_values().collect())
 }
@@ -132,7 +160,13 @@ pub(super) fn remove_leftovers(shared: &SharedLog, id: LogId) -> Result<(), Stor
     if !lock(&shared.snapshot_directories.logs).contains(&id) {
         return Ok(());
     }
-    snapshots::remove_leftovers_in(&*shared.snapshot_directories.for_log(id, shared.store).directory.open()?)
+    snapshots::remove_leftovers_in(
+        &*shared
+            .snapshot_directories
+            .for_log(id, shared.store)
+            .directory
+            .open()?,
+    )
 }
 
 /// Deletes the snapshots of a removed log in the background, then notifies `done`.
@@ -153,7 +187,10 @@ pub(super) fn remove(shared: &SharedLog, id: Option<LogId>, done: oneshot::Sende
 fn remove_directory(root: &dyn Folder, name: &str) -> io::Result<()> {
     let parent = root.folder(DIRECTORY)?;
     let directory = parent.folder(name)?;
-    directory.list()?.iter().try_for_each(|file| directory.remove(file))?;
+    directory
+        .list()?
+        .iter()
+        .try_for_each(|file| directory.remove(file))?;
     // Sync the removals: if a crash undoes a log's removal, a later log may reuse this directory name.
     directory.sync()?;
     parent.remove_folder(name)

@@ -29,7 +29,8 @@ impl Span {
     /// extended.
     pub(crate) fn try_extend(&mut self, next: &Self) -> bool {
         let bytes = next.offset + u64::from(next.bytes) - self.offset;
-        let follows = self.last < next.first && self.last.next() == next.first && bytes <= EXTENT_BYTES_MAX;
+        let follows =
+            self.last < next.first && self.last.next() == next.first && bytes <= EXTENT_BYTES_MAX;
         if follows {
             self.last = next.last;
             self.bytes = bytes as u32;
@@ -68,7 +69,9 @@ impl Extent {
     /// Returns a lower bound for the total record size of the live entries.
     fn record_bytes_min(&self) -> u64 {
         let count = self.last.since(self.first).saturating_add(1);
-        count.saturating_mul(record::HEADER_BYTES as u64).max(self.record_bytes.into())
+        count
+            .saturating_mul(record::HEADER_BYTES as u64)
+            .max(self.record_bytes.into())
     }
 }
 
@@ -86,7 +89,9 @@ pub(crate) struct Extents {
 
 impl fmt::Debug for Extents {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Extents").field("extents", &self.by_first.len()).finish_non_exhaustive()
+        f.debug_struct("Extents")
+            .field("extents", &self.by_first.len())
+            .finish_non_exhaustive()
     }
 }
 
@@ -95,7 +100,13 @@ impl Extents {
     pub(crate) fn apply_part(&mut self, part: &Part, body_at: u64, segment: &Arc<Segment>) {
         match part {
             Part::Entries(span, _) | Part::Membership(span, _) => {
-                self.put(&Span { offset: body_at + span.offset, ..*span }, segment);
+                self.put(
+                    &Span {
+                        offset: body_at + span.offset,
+                        ..*span
+                    },
+                    segment,
+                );
             }
             Part::Other(op) => self.replay(op),
             Part::Log(_) => {}
@@ -117,8 +128,13 @@ impl Extents {
 
     /// Removes the extents in `segment`, after its entries have moved to another file.
     pub(crate) fn remove_segment(&mut self, segment: u64) {
-        self.by_first.retain(|extent| extent.segment.header.seq != segment);
-        self.bytes = self.by_first.iter().map(|extent| u64::from(extent.bytes)).sum();
+        self.by_first
+            .retain(|extent| extent.segment.header.seq != segment);
+        self.bytes = self
+            .by_first
+            .iter()
+            .map(|extent| u64::from(extent.bytes))
+            .sum();
     }
 
     /// Prevents the newest extent from growing, because entries of another log follow it on disk.
@@ -136,7 +152,13 @@ impl Extents {
     }
 
     fn insert_range(&mut self, span: &Span, segment: &Arc<Segment>) {
-        let Span { first, last, offset, bytes, record_bytes } = *span;
+        let Span {
+            first,
+            last,
+            offset,
+            bytes,
+            record_bytes,
+        } = *span;
         let is_all_live = first > self.compacted;
         if let Some(newest) = self.last_put.and(self.by_first.back_mut()) {
             // Merge only adjacent spans: a reader could not distinguish a dead entry in between from the live entries.
@@ -156,7 +178,17 @@ impl Extents {
         let first = first.max(self.compacted.next());
         let at = self.remove_range(first, last);
         let record_bytes = if is_all_live { record_bytes } else { 0 };
-        self.insert(at, Extent { first, last, segment: segment.clone(), offset, bytes, record_bytes });
+        self.insert(
+            at,
+            Extent {
+                first,
+                last,
+                segment: segment.clone(),
+                offset,
+                bytes,
+                record_bytes,
+            },
+        );
     }
 
     fn insert(&mut self, at: usize, extent: Extent) {
@@ -171,7 +203,12 @@ impl Extents {
     /// Removes the entries `first..=last`. Returns the position in `by_first` at which to insert that range.
     fn remove_range(&mut self, first: Index, last: Index) -> usize {
         // Common case: an append, with nothing to remove.
-        if self.highest < first || self.by_first.back().is_none_or(|newest| newest.last < first) {
+        if self.highest < first
+            || self
+                .by_first
+                .back()
+                .is_none_or(|newest| newest.last < first)
+        {
             return self.by_first.len();
         }
         let start = self.by_first.partition_point(|extent| extent.last < first);
@@ -181,14 +218,25 @@ impl Extents {
             extent.segment.extents.fetch_sub(1, Relaxed);
             self.bytes -= u64::from(extent.bytes);
             if extent.first < first {
-                below = Some(Extent { last: first.prev(), record_bytes: 0, ..extent.clone() });
+                below = Some(Extent {
+                    last: first.prev(),
+                    record_bytes: 0,
+                    ..extent.clone()
+                });
             }
             if extent.last > last {
-                above = Some(Extent { first: last.next(), record_bytes: 0, ..extent });
+                above = Some(Extent {
+                    first: last.next(),
+                    record_bytes: 0,
+                    ..extent
+                });
             }
         }
         let at = start + usize::from(below.is_some());
-        above.into_iter().chain(below).for_each(|rest| self.insert(start, rest));
+        above
+            .into_iter()
+            .chain(below)
+            .for_each(|rest| self.insert(start, rest));
         at
     }
 
@@ -198,17 +246,32 @@ impl Extents {
         if range.start >= range.end {
             return found;
         }
-        let start = self.by_first.partition_point(|extent| extent.last < range.start);
+        let start = self
+            .by_first
+            .partition_point(|extent| extent.last < range.start);
         let mut bytes = 0_u64;
-        for extent in self.by_first.range(start..).take_while(|extent| extent.first < range.end) {
+        for extent in self
+            .by_first
+            .range(start..)
+            .take_while(|extent| extent.first < range.end)
+        {
             if bytes >= bytes_max && !found.is_empty() {
                 break;
             }
             let first = extent.first.max(range.start);
             let last = extent.last.min(range.end.prev());
             let is_whole_extent = first == extent.first && last == extent.last;
-            let record_bytes = if is_whole_extent { extent.record_bytes } else { 0 };
-            let part = Extent { first, last, record_bytes, ..extent.clone() };
+            let record_bytes = if is_whole_extent {
+                extent.record_bytes
+            } else {
+                0
+            };
+            let part = Extent {
+                first,
+                last,
+                record_bytes,
+                ..extent.clone()
+            };
             bytes = bytes.saturating_add(part.record_bytes_min());
             found.push(part);
         }
@@ -216,10 +279,18 @@ impl Extents {
     }
 
     /// Returns the extents after the index `after` that lie in segments older than `segment`, until they cover `bytes_max` bytes.
-    pub(crate) fn in_segments_before(&self, segment: u64, after: Index, bytes_max: u64) -> Vec<Extent> {
+    pub(crate) fn in_segments_before(
+        &self,
+        segment: u64,
+        after: Index,
+        bytes_max: u64,
+    ) -> Vec<Extent> {
         let mut bytes = 0;
         let start = self.by_first.partition_point(|extent| extent.last <= after);
-        let old = self.by_first.range(start..).filter(|extent| extent.segment.header.seq < segment);
+        let old = self
+            .by_first
+            .range(start..)
+            .filter(|extent| extent.segment.header.seq < segment);
         let wanted = old.take_while(|extent| {
             let is_wanted = bytes < bytes_max;
             bytes += u64::from(extent.bytes);
@@ -230,7 +301,10 @@ impl Extents {
 
     /// Returns the approximate disk usage in bytes of the live entries in segments older than `segment`.
     pub(crate) fn bytes_before(&self, segment: u64) -> u64 {
-        let old = self.by_first.iter().filter(|extent| extent.segment.header.seq < segment);
+        let old = self
+            .by_first
+            .iter()
+            .filter(|extent| extent.segment.header.seq < segment);
         old.map(|extent| u64::from(extent.bytes)).sum()
     }
 

@@ -45,24 +45,39 @@ impl Logs {
     }
 
     pub(crate) fn get(&self, id: LogId) -> Option<&Log> {
-        self.of_group(id.group).filter(|log| log.number == id.number)
+        self.of_group(id.group)
+            .filter(|log| log.number == id.number)
     }
 
     pub(crate) fn of_group(&self, group: GroupId) -> Option<&Log> {
-        if group == GroupId::ZERO { Some(&self.first) } else { self.others.get(&group).map(|log| &**log) }
+        if group == GroupId::ZERO {
+            Some(&self.first)
+        } else {
+            self.others.get(&group).map(|log| &**log)
+        }
     }
 
     fn get_mut(&mut self, id: LogId) -> Option<&mut Log> {
         if id == LogId::FIRST {
             return Some(&mut self.first);
         }
-        self.others.get_mut(&id.group).map(|log| &mut **log).filter(|log| log.number == id.number)
+        self.others
+            .get_mut(&id.group)
+            .map(|log| &mut **log)
+            .filter(|log| log.number == id.number)
     }
 
     /// Returns all logs, sorted by group.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LogId, &Log)> {
-        let others =
-            self.others.iter().map(|(group, log)| (LogId { group: *group, number: log.number }, &**log));
+        let others = self.others.iter().map(|(group, log)| {
+            (
+                LogId {
+                    group: *group,
+                    number: log.number,
+                },
+                &**log,
+            )
+        });
         let mut others: Vec<_> = others.collect();
         others.sort_unstable_by_key(|(id, _)| id.group);
         [(LogId::FIRST, &self.first)].into_iter().chain(others)
@@ -79,7 +94,9 @@ impl Logs {
                 }
                 _ => &mut self.first,
             };
-            section.iter().for_each(|part| part.replay(&mut log.summary));
+            section
+                .iter()
+                .for_each(|part| part.replay(&mut log.summary));
         }
     }
 
@@ -87,19 +104,26 @@ impl Logs {
     /// `body_at` is the offset of the batch body in `segment`.
     pub(crate) fn apply_to_index(&mut self, parts: &[Part], body_at: u64, segment: &Arc<Segment>) {
         for section in sections(parts) {
-            let id =
-                if let Some(Part::Log(LogOp::Select(id))) = section.first() { *id } else { LogId::FIRST };
+            let id = if let Some(Part::Log(LogOp::Select(id))) = section.first() {
+                *id
+            } else {
+                LogId::FIRST
+            };
             let mut adjoins = self.last_put == id;
             adjoins |= mutated("file/extent-over-another-group");
             if section.iter().any(Part::has_entries) {
                 self.last_put = id;
             }
             // A later batch may have removed the log.
-            let Some(log) = self.get_mut(id) else { continue };
+            let Some(log) = self.get_mut(id) else {
+                continue;
+            };
             if !adjoins {
                 log.extents.end_extent();
             }
-            section.iter().for_each(|part| log.extents.apply_part(part, body_at, segment));
+            section
+                .iter()
+                .for_each(|part| log.extents.apply_part(part, body_at, segment));
         }
     }
 
@@ -115,7 +139,9 @@ impl Logs {
     /// Removes the entries in `segment` from the index, after they have moved to another file.
     pub(crate) fn remove_segment(&mut self, segment: u64) {
         self.first.extents.remove_segment(segment);
-        self.others.values_mut().for_each(|log| log.extents.remove_segment(segment));
+        self.others
+            .values_mut()
+            .for_each(|log| log.extents.remove_segment(segment));
     }
 
     /// Returns the log `id`. Creates an empty log if the group has no log with that number.
@@ -127,7 +153,10 @@ impl Logs {
         self.removals = self.removals.max(id.number);
         let log = self.others.entry(id.group).or_default();
         if log.number != id.number {
-            **log = Log { number: id.number, ..Log::default() };
+            **log = Log {
+                number: id.number,
+                ..Log::default()
+            };
         }
         log
     }
@@ -143,7 +172,10 @@ impl Logs {
     pub(crate) fn checkpoint(&self) -> Vec<Section> {
         let mut checkpoint = Vec::new();
         for (id, log) in self.iter() {
-            let section = Section { log_op: id.selection(), ops: checkpoint_ops(&log.summary) };
+            let section = Section {
+                log_op: id.selection(),
+                ops: checkpoint_ops(&log.summary),
+            };
             if section.log_op.is_some() || !section.ops.is_empty() {
                 checkpoint.push(section);
             }
@@ -152,8 +184,14 @@ impl Logs {
             return checkpoint;
         }
         if self.removals > 0 {
-            let log_op = Some(LogOp::Remove { group: GroupId::ZERO, removals: self.removals });
-            checkpoint.push(Section { log_op, ops: Vec::new() });
+            let log_op = Some(LogOp::Remove {
+                group: GroupId::ZERO,
+                removals: self.removals,
+            });
+            checkpoint.push(Section {
+                log_op,
+                ops: Vec::new(),
+            });
         }
         checkpoint
     }
@@ -170,7 +208,10 @@ fn checkpoint_ops(summary: &LogSummary) -> Vec<Op> {
     ops.extend(summary.hard_state.clone().map(Op::HardState));
     ops.extend(summary.snapshot.clone().map(Op::SnapshotMark));
     if summary.compacted.0 > 0 {
-        ops.push(Op::Compact { upto: summary.compacted, generation: summary.compacted_generation });
+        ops.push(Op::Compact {
+            upto: summary.compacted,
+            generation: summary.compacted_generation,
+        });
     }
     if summary.watermark.0 > 0 {
         ops.push(Op::Watermark(summary.watermark));

@@ -21,7 +21,11 @@ impl Part {
     pub(crate) fn replay(&self, summary: &mut LogSummary) {
         match self {
             Self::Entries(Span { first, last, .. }, generation) => {
-                summary.put_run(Run { first: *first, last: *last, generation: *generation });
+                summary.put_run(Run {
+                    first: *first,
+                    last: *last,
+                    generation: *generation,
+                });
             }
             Self::Membership(_, entry) => summary.put(entry),
             Self::Other(op) => summary.replay(op),
@@ -42,9 +46,21 @@ pub(crate) fn push(parts: &mut Vec<Part>, first: usize, ops: &[Op], offset: u64,
         [Op::Put(entry)] => (entry, entry.index),
         ops => return parts.extend(ops.iter().cloned().map(Part::Other)),
     };
-    let records = ops.iter().map(|op| if let Op::Put(entry) = op { entry.record_len() } else { 0 });
+    let records = ops.iter().map(|op| {
+        if let Op::Put(entry) = op {
+            entry.record_len()
+        } else {
+            0
+        }
+    });
     let record_bytes = records.sum::<usize>() as u32;
-    let span = Span { first: entry.index, last, offset, bytes: bytes as u32, record_bytes };
+    let span = Span {
+        first: entry.index,
+        last,
+        offset,
+        bytes: bytes as u32,
+        record_bytes,
+    };
     if entry.kind == EntryKind::Membership {
         parts.push(Part::Membership(span, entry.clone()));
     } else {
@@ -53,7 +69,12 @@ pub(crate) fn push(parts: &mut Vec<Part>, first: usize, ops: &[Op], offset: u64,
 }
 
 /// Adds consecutive entries of one generation. Merges them into the last of `parts[first..]` if they directly follow that part.
-pub(crate) fn push_entries(parts: &mut Vec<Part>, first: usize, span: Span, generation: Generation) {
+pub(crate) fn push_entries(
+    parts: &mut Vec<Part>,
+    first: usize,
+    span: Span,
+    generation: Generation,
+) {
     if let Some(Part::Entries(run, run_generation)) = parts[first..].last_mut()
         && *run_generation == generation
         && run.try_extend(&span)

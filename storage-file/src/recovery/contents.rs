@@ -63,10 +63,18 @@ impl Contents {
         let mut problem = None;
         while next.is_none_or(|next| scan.offset < next.header.prev_end) {
             let count = parts.len();
-            let last = if let Some(Part::Entries(span, _)) = parts.last() { Some(*span) } else { None };
+            let last = if let Some(Part::Entries(span, _)) = parts.last() {
+                Some(*span)
+            } else {
+                None
+            };
             match scan.next(|op, offset, bytes| push_op(&mut parts, op, offset, bytes)) {
                 // Every batch begins in group 0.
-                Ok(()) if parts[count..].iter().any(|part| matches!(part, Part::Log(_))) => {
+                Ok(())
+                    if parts[count..]
+                        .iter()
+                        .any(|part| matches!(part, Part::Log(_))) =>
+                {
                     parts.push(Part::Log(LogOp::Select(LogId::FIRST)));
                 }
                 Ok(()) => {}
@@ -89,12 +97,20 @@ impl Contents {
             end: scan.offset,
             expected: scan.expected,
             prev_checksum: scan.prev_checksum,
-            salvaged: if problem.is_some() { scan.salvage()? } else { None },
+            salvaged: if problem.is_some() {
+                scan.salvage()?
+            } else {
+                None
+            },
             has_valid_checksums: problem.is_some() && scan.has_valid_checksums()?,
             problem,
             file_pages: scan.file_pages,
             oldest_needed: scan.oldest_needed(),
-            tail: if next.is_none() { scan.tail()? } else { Tail::blank(scan.expected) },
+            tail: if next.is_none() {
+                scan.tail()?
+            } else {
+                Tail::blank(scan.expected)
+            },
             is_closed: scan.is_closed,
             has_end_marker: scan.has_end_marker,
             unconfirmed: scan.take_unconfirmed(),
@@ -126,7 +142,15 @@ impl Contents {
             self.expected
         );
         let file = segment.path.clone();
-        DamagedLog { file, offset: self.end, kind, fault, says_unchanged: true, store: None }.into()
+        DamagedLog {
+            file,
+            offset: self.end,
+            kind,
+            fault,
+            says_unchanged: true,
+            store: None,
+        }
+        .into()
     }
 }
 
@@ -137,8 +161,18 @@ fn push_op(parts: &mut Vec<Part>, op: DecodedOp<'_>, offset: u64, bytes: u32) {
         DecodedOp::Other(op) => return parts.push(Part::Other(op)),
         DecodedOp::Log(op) => return parts.push(Part::Log(op)),
     };
-    let (first, last, generation) = (entries.first().index, entries.last(), entries.first().generation);
-    let span = Span { first, last, offset, bytes, record_bytes: entries.record_bytes() as u32 };
+    let (first, last, generation) = (
+        entries.first().index,
+        entries.last(),
+        entries.first().generation,
+    );
+    let span = Span {
+        first,
+        last,
+        offset,
+        bytes,
+        record_bytes: entries.record_bytes() as u32,
+    };
     if entries.first().kind == EntryKind::Membership {
         parts.push(Part::Membership(span, entries.into_first()));
     } else {

@@ -60,7 +60,9 @@ const THREADS_MAX: usize = 4;
 
 /// Returns the number of segments to read in parallel when the I/O order need not be deterministic.
 pub(crate) fn threads() -> usize {
-    thread::available_parallelism().map_or(1, NonZeroUsize::get).min(THREADS_MAX)
+    thread::available_parallelism()
+        .map_or(1, NonZeroUsize::get)
+        .min(THREADS_MAX)
 }
 
 /// Reads the log of `store`, `threads` segments at a time. `progress` is called with the number of bytes read. If older segments are
@@ -76,7 +78,10 @@ pub(crate) fn recover(
     let mut logs = Logs::default();
     let mut warnings = Vec::new();
     let mut last_segment = None;
-    let pairs: Vec<_> = segments.iter().zip(segments.iter().skip(1).map(Some).chain([None])).collect();
+    let pairs: Vec<_> = segments
+        .iter()
+        .zip(segments.iter().skip(1).map(Some).chain([None]))
+        .collect();
     for group in pairs.chunks(threads.max(1)) {
         for ((segment, next), contents) in group.iter().zip(read_in_parallel(directory, group)) {
             let mut contents = contents?;
@@ -90,31 +95,54 @@ pub(crate) fn recover(
         }
     }
     let Some(last) = last_segment else {
-        return Err(missing_segment_error(directory, 1, "the directory holds an identity but no segment"));
+        return Err(missing_segment_error(
+            directory,
+            1,
+            "the directory holds an identity but no segment",
+        ));
     };
     let (first, needed) = (segments[0].header.seq, last.oldest_needed);
     // If needed segments are missing, the snapshot replaces them. It covers only group 0, so it cannot repair a shared log.
     if let Some(mark) = snapshot.filter(|_| first > needed && !logs.is_shared()) {
-        for op in
-            [Op::SnapshotMark(mark.clone()), Op::Compact { upto: mark.index, generation: mark.generation }]
-        {
+        for op in [
+            Op::SnapshotMark(mark.clone()),
+            Op::Compact {
+                upto: mark.index,
+                generation: mark.generation,
+            },
+        ] {
             logs.first.summary.replay(&op);
             logs.first.extents.replay(&op);
         }
     } else if first > needed {
-        let problem = format!("it is missing, though segment {:016x} needs it", last.segment.header.seq);
+        let problem = format!(
+            "it is missing, though segment {:016x} needs it",
+            last.segment.header.seq
+        );
         return Err(missing_segment_error(directory, first - 1, &problem));
     }
-    Ok(RecoveredLog { logs, segments: segments.into(), spares, last, warnings })
+    Ok(RecoveredLog {
+        logs,
+        segments: segments.into(),
+        spares,
+        last,
+        warnings,
+    })
 }
 
 /// A segment and its successor, if any.
 type Pair<'a> = (&'a Arc<Segment>, Option<&'a Arc<Segment>>);
 
 /// Reads the segments in `group` in parallel: the last on the calling thread, each of the others on a new thread.
-fn read_in_parallel(directory: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Contents, ReadError>> {
-    let read = |(segment, next): Pair<'_>| Contents::read(directory, segment, next.map(|next| &**next));
-    let Some((last, others)) = group.split_last() else { return Vec::new() };
+fn read_in_parallel(
+    directory: &dyn Folder,
+    group: &[Pair<'_>],
+) -> Vec<Result<Contents, ReadError>> {
+    let read =
+        |(segment, next): Pair<'_>| Contents::read(directory, segment, next.map(|next| &**next));
+    let Some((last, others)) = group.split_last() else {
+        return Vec::new();
+    };
     thread::scope(|scope| {
         let started = others.iter().map(|pair| {
             let thread = thread::Builder::new().name("quorate-recovery".to_owned());
@@ -122,18 +150,24 @@ fn read_in_parallel(directory: &dyn Folder, group: &[Pair<'_>]) -> Vec<Result<Co
         });
         let started: Vec<_> = started.collect();
         let last = read(*last);
-        let results = started.into_iter().map(|(pair, thread)| match thread.map(ScopedJoinHandle::join) {
-            Ok(Ok(contents)) => contents,
-            Ok(Err(panic)) => resume_unwind(panic),
-            // No thread could be spawned, so read on this thread.
-            Err(_) => read(*pair),
-        });
+        let results =
+            started
+                .into_iter()
+                .map(|(pair, thread)| match thread.map(ScopedJoinHandle::join) {
+                    Ok(Ok(contents)) => contents,
+                    Ok(Err(panic)) => resume_unwind(panic),
+                    // No thread could be spawned, so read on this thread.
+                    Err(_) => read(*pair),
+                });
         results.chain([last]).collect()
     })
 }
 
 /// Opens all segment files. Returns the segments in use, oldest first, and the numbers of the spares after them.
-fn open_all(directory: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>, Vec<u64>), ReadError> {
+fn open_all(
+    directory: &dyn Folder,
+    store: StoreId,
+) -> Result<(Vec<Arc<Segment>>, Vec<u64>), ReadError> {
     let mut segments: Vec<Arc<Segment>> = Vec::new();
     let mut spares = Vec::new();
     let mut previous_seq: Option<u64> = None;
@@ -161,7 +195,14 @@ fn open_all(directory: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>
             let (found, expected) = (segment.header.store.to_string(), store.to_string());
             let remedy = "put the files back where they came from";
             let path = segment.path;
-            return Err(StorageError::Foreign { path, field: "store", found, expected, remedy }.into());
+            return Err(StorageError::Foreign {
+                path,
+                field: "store",
+                found,
+                expected,
+                remedy,
+            }
+            .into());
         }
         segments.push(Arc::new(segment));
         close_older(segments.iter());
@@ -171,13 +212,22 @@ fn open_all(directory: &dyn Folder, store: StoreId) -> Result<(Vec<Arc<Segment>>
 
 /// Closes the segment that has just dropped out of the newest [`OPEN_MAX`](segment::OPEN_MAX) segments.
 pub(crate) fn close_older<'a>(segments: impl DoubleEndedIterator<Item = &'a Arc<Segment>>) {
-    segments.rev().nth(segment::OPEN_MAX).into_iter().for_each(|older| older.close());
+    segments
+        .rev()
+        .nth(segment::OPEN_MAX)
+        .into_iter()
+        .for_each(|older| older.close());
 }
 
 /// Returns the numbers of all segment files, in ascending order.
 pub(crate) fn list(directory: &dyn Folder) -> Result<Vec<u64>, StorageError> {
-    let names = directory.list().map_err(StorageError::io("cannot list", directory.path()))?;
-    let mut seqs: Vec<u64> = names.iter().filter_map(|name| segment::seq_of(name)).collect();
+    let names = directory
+        .list()
+        .map_err(StorageError::io("cannot list", directory.path()))?;
+    let mut seqs: Vec<u64> = names
+        .iter()
+        .filter_map(|name| segment::seq_of(name))
+        .collect();
     seqs.sort_unstable();
     Ok(seqs)
 }
@@ -186,7 +236,11 @@ pub(crate) fn list(directory: &dyn Folder) -> Result<Vec<u64>, StorageError> {
 fn missing_segment_error(directory: &dyn Folder, seq: u64, problem: &str) -> ReadError {
     let file = directory.path().join(segment::file_name(seq));
     let fault = format!("{problem}, so entries are missing");
-    DamagedLog { says_unchanged: true, ..DamagedLog::lost(file, 0, fault) }.into()
+    DamagedLog {
+        says_unchanged: true,
+        ..DamagedLog::lost(file, 0, fault)
+    }
+    .into()
 }
 
 /// Verifies a segment other than the last. Such a segment was synced before `next` was started, so any fault in it is damage.
@@ -197,7 +251,9 @@ fn check_finished(
     summary: &LogSummary,
 ) -> Result<(), ReadError> {
     let proof = format!("segment {:016x} was started after it", next.header.seq);
-    let damage = |kind, found: &str| Err(contents.damage_error(segment, kind, found, &proof, summary.last()));
+    let damage = |kind, found: &str| {
+        Err(contents.damage_error(segment, kind, found, &proof, summary.last()))
+    };
     if let Some(problem) = &contents.problem {
         return damage(problem.damage_kind(), &problem.to_string());
     }
@@ -206,7 +262,10 @@ fn check_finished(
     if follows {
         return Ok(());
     }
-    damage(DamageKind::Lost, "the next segment does not follow this one")
+    damage(
+        DamageKind::Lost,
+        "the next segment does not follow this one",
+    )
 }
 
 /// Decides whether the last segment ends cleanly, is torn, or is damaged.
@@ -225,7 +284,10 @@ fn check_last(
     };
     let length_problem = format!("the file is {} bytes long", contents.file_bytes);
     if contents.file_bytes < segment.header.prepared_bytes {
-        let proof = format!("it was allocated with {} bytes", segment.header.prepared_bytes);
+        let proof = format!(
+            "it was allocated with {} bytes",
+            segment.header.prepared_bytes
+        );
         return damage(DamageKind::Lost, &length_problem, &proof);
     }
     let tail = &contents.tail;
@@ -239,12 +301,25 @@ fn check_last(
         proof = None;
     }
     if let Some(proof) = proof {
-        return damage(kind, &problem, &format!("a later batch, at byte {proof}, confirms it"));
+        return damage(
+            kind,
+            &problem,
+            &format!("a later batch, at byte {proof}, confirms it"),
+        );
     }
     if contents.has_valid_checksums {
-        return damage(DamageKind::Undecodable, &problem, "all its checksums are right, so it was not torn");
+        return damage(
+            DamageKind::Undecodable,
+            &problem,
+            "all its checksums are right, so it was not torn",
+        );
     }
-    warnings.extend(unclean_shutdown_warning(&contents, segment, &problem, summary.last()));
+    warnings.extend(unclean_shutdown_warning(
+        &contents,
+        segment,
+        &problem,
+        summary.last(),
+    ));
     Ok(LastSegment {
         segment: segment.clone(),
         end: contents.end,
@@ -266,7 +341,12 @@ fn unclean_shutdown_warning(
     problem: &str,
     last: Index,
 ) -> Option<String> {
-    let Contents { end, expected, tail, .. } = contents;
+    let Contents {
+        end,
+        expected,
+        tail,
+        ..
+    } = contents;
     let path = segment.path.display();
     if tail.is_torn {
         return Some(format!(

@@ -24,9 +24,18 @@ pub(crate) struct ReadBuffer<'a> {
 
 impl<'a> ReadBuffer<'a> {
     pub(crate) fn new(segment: &'a Segment, directory: &dyn Folder) -> Result<Self, StorageError> {
-        let opened = segment.file(directory).and_then(|file| Ok((file.size()?, file)));
+        let opened = segment
+            .file(directory)
+            .and_then(|file| Ok((file.size()?, file)));
         let (file_bytes, file) = opened.map_err(StorageError::io("cannot read", &segment.path))?;
-        Ok(Self { segment, file, file_bytes, start: 0, buffer: Vec::new(), filled: 0 })
+        Ok(Self {
+            segment,
+            file,
+            file_bytes,
+            start: 0,
+            buffer: Vec::new(),
+            filled: 0,
+        })
     }
 
     /// Returns the length that the file had when it was opened.
@@ -68,8 +77,10 @@ impl<'a> ReadBuffer<'a> {
             self.buffer.resize(capacity, 0);
         }
         let capacity = self.buffer.len().min(remaining);
-        let read =
-            self.file.read_at(&mut self.buffer[retained_bytes..capacity], offset + retained_bytes as u64);
+        let read = self.file.read_at(
+            &mut self.buffer[retained_bytes..capacity],
+            offset + retained_bytes as u64,
+        );
         read.map_err(StorageError::io("cannot read", &self.segment.path))?;
         self.filled = capacity;
         Ok(())

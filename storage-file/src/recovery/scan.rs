@@ -102,7 +102,10 @@ impl<'a> Scan<'a> {
     pub(crate) fn keep_unconfirmed(&mut self) -> Result<(), ReadError> {
         let page = self.buffer.at(0, segment::HEADER_BYTES as usize)?;
         if SegmentHeader::decode(page) != Ok((self.segment.header, self.segment.checksum)) {
-            return Err(segment::damaged(self.segment.path.clone(), "its header differs between two reads"));
+            return Err(segment::damaged(
+                self.segment.path.clone(),
+                "its header differs between two reads",
+            ));
         }
         self.unconfirmed = Some(page.to_vec());
         Ok(())
@@ -119,15 +122,21 @@ impl<'a> Scan<'a> {
 
     /// Reads the next batch, and calls `each` with every operation, its file offset and its length. If the batch is invalid, the scan
     /// does not advance, and the caller must discard the operations passed to `each`.
-    pub(crate) fn next(&mut self, mut each: impl FnMut(DecodedOp<'_>, u64, u32)) -> Result<(), ScanError> {
+    pub(crate) fn next(
+        &mut self,
+        mut each: impl FnMut(DecodedOp<'_>, u64, u32),
+    ) -> Result<(), ScanError> {
         let (seed, offset) = (self.segment.seed, self.offset);
         let at = self.buffer.at(offset, HEADER_BYTES)?;
         let decoded = BatchHeader::decode(at, seed, offset);
-        let (header, checksum) = decoded.ok_or_else(|| "there is no batch header here".to_owned())?;
+        let (header, checksum) =
+            decoded.ok_or_else(|| "there is no batch header here".to_owned())?;
         if !self.follows(&header) {
-            return Err(
-                format!("found batch {}, which does not follow the previous batch", header.seq).into()
-            );
+            return Err(format!(
+                "found batch {}, which does not follow the previous batch",
+                header.seq
+            )
+            .into());
         }
         let bytes = HEADER_BYTES.saturating_add(header.body_bytes as usize);
         let whole = self.buffer.at(offset, bytes)?;
@@ -135,9 +144,15 @@ impl<'a> Scan<'a> {
             return Err("the batch is cut short".to_owned().into());
         }
         let body_at = offset + HEADER_BYTES as u64;
-        batch::decode_body(&header, &whole[HEADER_BYTES..], seed, &mut self.headers, |op, at, bytes| {
-            each(op, body_at + at as u64, bytes as u32);
-        })?;
+        batch::decode_body(
+            &header,
+            &whole[HEADER_BYTES..],
+            seed,
+            &mut self.headers,
+            |op, at, bytes| {
+                each(op, body_at + at as u64, bytes as u32);
+            },
+        )?;
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.extend_from_slice(whole);
         }
@@ -151,8 +166,10 @@ impl<'a> Scan<'a> {
     /// Updates the scan state with the header of the valid batch that was just read.
     fn record_batch(&mut self, header: &BatchHeader) {
         let before = self.confirmed_end;
-        while let Some((_, end)) =
-            self.unconfirmed_batches.front().filter(|(seq, _)| *seq <= header.durable_seq)
+        while let Some((_, end)) = self
+            .unconfirmed_batches
+            .front()
+            .filter(|(seq, _)| *seq <= header.durable_seq)
         {
             self.confirmed_end = *end;
             self.unconfirmed_batches.pop_front();
@@ -160,39 +177,59 @@ impl<'a> Scan<'a> {
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.drain(..(self.confirmed_end - before) as usize);
         }
-        self.unconfirmed_batches.push_back((header.seq, self.offset));
+        self.unconfirmed_batches
+            .push_back((header.seq, self.offset));
         self.file_pages = self.file_pages.max(header.file_pages);
         if header.segments_needed > 0 {
             self.segments_needed = header.segments_needed;
         }
         self.is_closed = header.is_end;
-        self.empty_batches = if header.op_count == 0 { self.empty_batches + 1 } else { 0 };
+        self.empty_batches = if header.op_count == 0 {
+            self.empty_batches + 1
+        } else {
+            0
+        };
         // A single empty batch only pads a sector. An end marker has 2.
         self.has_end_marker = self.empty_batches > 1;
     }
 
     /// Returns the oldest segment that must exist, according to this segment.
     pub(crate) fn oldest_needed(&self) -> u64 {
-        let SegmentHeader { seq, oldest_needed, .. } = self.segment.header;
-        let from_batches = self.segments_needed.checked_sub(1).map(|back| seq.saturating_sub(back.into()));
-        from_batches.map_or(oldest_needed, |from_batches| from_batches.max(oldest_needed))
+        let SegmentHeader {
+            seq, oldest_needed, ..
+        } = self.segment.header;
+        let from_batches = self
+            .segments_needed
+            .checked_sub(1)
+            .map(|back| seq.saturating_sub(back.into()));
+        from_batches.map_or(oldest_needed, |from_batches| {
+            from_batches.max(oldest_needed)
+        })
     }
 
     /// Returns header and body of the invalid batch at the current offset, if the header is valid and has the expected number.
     fn invalid_batch(&mut self) -> Result<Option<(BatchHeader, &[u8])>, StorageError> {
-        let header =
-            BatchHeader::decode(self.buffer.at(self.offset, HEADER_BYTES)?, self.segment.seed, self.offset);
+        let header = BatchHeader::decode(
+            self.buffer.at(self.offset, HEADER_BYTES)?,
+            self.segment.seed,
+            self.offset,
+        );
         let Some((header, _)) = header.filter(|(header, _)| header.seq == self.expected) else {
             return Ok(None);
         };
-        let body = self.buffer.at(self.offset + HEADER_BYTES as u64, header.body_bytes as usize)?;
+        let body = self.buffer.at(
+            self.offset + HEADER_BYTES as u64,
+            header.body_bytes as usize,
+        )?;
         Ok(Some((header, body)))
     }
 
     /// Returns the lowest and highest index of the entries that can be identified in the invalid batch.
     pub(crate) fn salvage(&mut self) -> Result<Option<(Index, Index)>, StorageError> {
         let seed = self.segment.seed;
-        Ok(self.invalid_batch()?.and_then(|(_, body)| batch::salvage_indices(body, seed)))
+        Ok(self
+            .invalid_batch()?
+            .and_then(|(_, body)| batch::salvage_indices(body, seed)))
     }
 
     /// Returns whether all checksums of the invalid batch match. A torn write never leaves such a batch.
@@ -214,7 +251,9 @@ impl<'a> Scan<'a> {
     pub(crate) fn tail(&mut self) -> Result<Tail, StorageError> {
         let mut tail = Tail::blank(self.expected);
         let (seed, file_bytes, mut from) = (self.segment.seed, self.file_bytes(), self.offset);
-        let batch_number_limit = self.expected.saturating_add(file_bytes / HEADER_BYTES as u64);
+        let batch_number_limit = self
+            .expected
+            .saturating_add(file_bytes / HEADER_BYTES as u64);
         while from < file_bytes {
             let chunk = self.buffer.at(from, READ_BYTES)?;
             let is_end = from + chunk.len() as u64 == file_bytes;
@@ -224,7 +263,11 @@ impl<'a> Scan<'a> {
             }
             tail.is_blank = false;
             // A header that begins near the end of this chunk is found with the next chunk.
-            let scanned_bytes = if is_end { chunk.len() } else { chunk.len() - HEADER_BYTES };
+            let scanned_bytes = if is_end {
+                chunk.len()
+            } else {
+                chunk.len() - HEADER_BYTES
+            };
             for at in (0..scanned_bytes).step_by(ALIGNMENT as usize) {
                 let offset = from + at as u64;
                 // A number higher than the file could hold shows that the bytes only look like a header.
@@ -265,6 +308,12 @@ impl Tail {
     /// Returns an all-zero tail after the batch `expected - 1`.
     pub(crate) const fn blank(expected: u64) -> Self {
         let highest_seq = expected.saturating_sub(1);
-        Self { highest_seq, proof: None, file_pages: 0, is_blank: true, is_torn: false }
+        Self {
+            highest_seq,
+            proof: None,
+            file_pages: 0,
+            is_blank: true,
+            is_torn: false,
+        }
     }
 }

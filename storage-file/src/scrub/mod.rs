@@ -42,7 +42,11 @@ impl Target {
     /// Returns the path of the directory that has the snapshots of `log`.
     fn snapshot_directory(&self, log: LogId) -> PathBuf {
         let first = self.directory.path().join(snapshots::DIRECTORY);
-        if log == LogId::FIRST { first } else { first.join(snapshots::directory_name(log, self.store)) }
+        if log == LogId::FIRST {
+            first
+        } else {
+            first.join(snapshots::directory_name(log, self.store))
+        }
     }
 }
 
@@ -55,7 +59,10 @@ pub(crate) struct Scrub {
 impl Scrub {
     /// Spawns the monitor and, unless `config` disables the scrub, the verifier.
     pub(crate) fn spawn(target: &Target, config: &FileLogConfig) -> Result<Self, StorageError> {
-        let mut scrub = Self { stop: Arc::default(), threads: Vec::new() };
+        let mut scrub = Self {
+            stop: Arc::default(),
+            threads: Vec::new(),
+        };
         let monitor = Monitor::new(target.clone(), scrub.stop.clone());
         scrub.spawn_thread("quorate-monitor", target, move || monitor.run())?;
         target.shared.damage.set_monitored();
@@ -73,9 +80,12 @@ impl Scrub {
         run: impl FnOnce() + Send + 'static,
     ) -> Result<(), StorageError> {
         let span = Span::current();
-        let started = thread::Builder::new().name(name.to_owned()).spawn(move || span.in_scope(run));
+        let started = thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(move || span.in_scope(run));
         let path = target.directory.path();
-        self.threads.push(started.map_err(StorageError::io("cannot start a thread for", path))?);
+        self.threads
+            .push(started.map_err(StorageError::io("cannot start a thread for", path))?);
         Ok(())
     }
 }
@@ -84,6 +94,8 @@ impl Drop for Scrub {
     fn drop(&mut self) {
         self.stop.set();
         // The panic hook has already reported a panic.
-        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+        self.threads
+            .drain(..)
+            .for_each(|thread| drop(thread.join()));
     }
 }

@@ -26,7 +26,12 @@ pub(super) struct Monitor {
 
 impl Monitor {
     pub(super) fn new(target: Target, stop: Arc<Stop>) -> Self {
-        Self { target, stop, data_bytes: 0, list_at: Instant::now() }
+        Self {
+            target,
+            stop,
+            data_bytes: 0,
+            list_at: Instant::now(),
+        }
     }
 
     /// Runs until the log is closed.
@@ -48,7 +53,9 @@ impl Monitor {
         }
         // Some network file systems report a size of 0.
         let usage = usage::of_file_system(directory, self.data_bytes).ok();
-        self.target.shared.set_disk_usage(usage.filter(|usage| usage.capacity_bytes > 0));
+        self.target
+            .shared
+            .set_disk_usage(usage.filter(|usage| usage.capacity_bytes > 0));
     }
 
     /// Forgets the damage that is gone, and updates the work that removes the remaining damage.
@@ -58,7 +65,10 @@ impl Monitor {
         if subjects.is_empty() {
             return;
         }
-        let gone: Vec<Subject> = subjects.into_iter().filter(|subject| self.is_gone(*subject)).collect();
+        let gone: Vec<Subject> = subjects
+            .into_iter()
+            .filter(|subject| self.is_gone(*subject))
+            .collect();
         shared.damage.clear(|subject| gone.contains(&subject));
         if shared.damage.newest_segment().is_some() {
             shared.plan_compactions();
@@ -68,14 +78,25 @@ impl Monitor {
     }
 
     fn is_gone(&self, subject: Subject) -> bool {
-        let Target { directory, store, shared, segments, .. } = &self.target;
+        let Target {
+            directory,
+            store,
+            shared,
+            segments,
+            ..
+        } = &self.target;
         match subject {
-            Subject::Identity => identity::store_of(&**directory).is_ok_and(|found| found == Some(*store)),
-            Subject::Segment(seq) => lock(segments).front().is_some_and(|oldest| oldest.header.seq > seq),
-            // The log records a snapshot only after its file is durable.
-            Subject::Snapshot(id, index) => {
-                shared.logs().get(id).is_none_or(|log| log.summary.snapshot_index() > index)
+            Subject::Identity => {
+                identity::store_of(&**directory).is_ok_and(|found| found == Some(*store))
             }
+            Subject::Segment(seq) => lock(segments)
+                .front()
+                .is_some_and(|oldest| oldest.header.seq > seq),
+            // The log records a snapshot only after its file is durable.
+            Subject::Snapshot(id, index) => shared
+                .logs()
+                .get(id)
+                .is_none_or(|log| log.summary.snapshot_index() > index),
         }
     }
 }

@@ -48,7 +48,11 @@ impl PacedFile {
     pub(super) fn open(path: &Path, bytes_max: u64, pace: &Pace) -> io::Result<Arc<dyn File>> {
         let file = open_direct(path).map_or_else(|| fs::File::open(path), Ok)?;
         let bytes = file.metadata()?.len().min(bytes_max);
-        Ok(Arc::new(Self { file, bytes, pace: pace.clone() }))
+        Ok(Arc::new(Self {
+            file,
+            bytes,
+            pace: pace.clone(),
+        }))
     }
 }
 
@@ -95,12 +99,12 @@ impl File for PacedFile {
     }
 
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
-        into.chunks_mut(READ_BYTES_MAX).zip((offset..).step_by(READ_BYTES_MAX)).try_for_each(
-            |(chunk, offset)| {
+        into.chunks_mut(READ_BYTES_MAX)
+            .zip((offset..).step_by(READ_BYTES_MAX))
+            .try_for_each(|(chunk, offset)| {
                 self.pace.wait(chunk.len())?;
                 read_aligned(&self.file, chunk, offset)
-            },
-        )
+            })
     }
 
     fn write_at(&self, _: &[u8], _: u64) -> io::Result<()> {
@@ -131,23 +135,45 @@ mod tests {
     #[test]
     fn read_at_any_alignment_returns_content() {
         let content: Vec<u8> = (0..600_001_u32).map(|at| (at % 251) as u8).collect();
-        let file = open(&content, &Pace { bytes_per_second: u64::MAX, stop: Arc::default() });
-        for range in [0..1, 1..4096, 4095..4097, 4096..8192, 7..600_001, 600_000..600_001] {
+        let file = open(
+            &content,
+            &Pace {
+                bytes_per_second: u64::MAX,
+                stop: Arc::default(),
+            },
+        );
+        for range in [
+            0..1,
+            1..4096,
+            4095..4097,
+            4096..8192,
+            7..600_001,
+            600_000..600_001,
+        ] {
             let mut read = vec![0; range.len()];
             file.read_at(&mut read, range.start as u64).unwrap();
             assert!(read == content[range.clone()], "{range:?}");
         }
-        assert_eq!(file.read_at(&mut [0; 2], 600_000).unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
+        assert_eq!(
+            file.read_at(&mut [0; 2], 600_000).unwrap_err().kind(),
+            io::ErrorKind::UnexpectedEof
+        );
     }
 
     #[test]
     fn read_keeps_rate_until_stopped() {
-        let pace = Pace { bytes_per_second: 10 << 20, stop: Arc::default() };
+        let pace = Pace {
+            bytes_per_second: 10 << 20,
+            stop: Arc::default(),
+        };
         let (mut content, started) = (vec![1; 1 << 20], Instant::now());
         let file = open(&content, &pace);
         file.read_at(&mut content, 0).unwrap();
         assert!(started.elapsed() >= Duration::from_millis(100));
         pace.stop.set();
-        assert_eq!(file.read_at(&mut content, 0).unwrap_err().kind(), io::ErrorKind::Interrupted);
+        assert_eq!(
+            file.read_at(&mut content, 0).unwrap_err().kind(),
+            io::ErrorKind::Interrupted
+        );
     }
 }

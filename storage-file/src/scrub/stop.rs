@@ -24,7 +24,9 @@ impl Stop {
 
     /// Sleeps for `duration`. Returns `false` as soon as the flag is set.
     pub(super) fn sleep(&self, duration: Duration) -> bool {
-        let woken = self.changed.wait_timeout_while(lock(&self.is_set), duration, |is_set| !*is_set);
+        let woken = self
+            .changed
+            .wait_timeout_while(lock(&self.is_set), duration, |is_set| !*is_set);
         let (is_set, _) = ignore_poison(woken);
         !*is_set
     }

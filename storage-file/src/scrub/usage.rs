@@ -13,15 +13,22 @@ use crate::snapshots;
 pub(super) fn of_file_system(directory: &Path, data_bytes: u64) -> io::Result<DiskUsage> {
     let found = rustix::fs::statvfs(directory)?;
     let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-    Ok(DiskUsage { data_bytes, free_bytes: bytes(found.f_bavail), capacity_bytes: bytes(found.f_blocks) })
+    Ok(DiskUsage {
+        data_bytes,
+        free_bytes: bytes(found.f_bavail),
+        capacity_bytes: bytes(found.f_blocks),
+    })
 }
 
 /// Returns the total length of the segments, the spare, the recycled files and the snapshots in the data directory `directory`.
 pub(super) fn data_bytes(directory: &Path) -> u64 {
     let is_part_of_log = |name: &str| {
-        name == snapshots::DIRECTORY || name.ends_with(UNFINISHED) || segment::seq_of(name).is_some()
+        name == snapshots::DIRECTORY
+            || name.ends_with(UNFINISHED)
+            || segment::seq_of(name).is_some()
     };
-    let entries = entries(directory).filter(|entry| entry.file_name().to_str().is_some_and(is_part_of_log));
+    let entries =
+        entries(directory).filter(|entry| entry.file_name().to_str().is_some_and(is_part_of_log));
     // The snapshots of a group are 2 levels down.
     entries.map(|entry| bytes_of(&entry.path(), 2)).sum()
 }
@@ -30,7 +37,9 @@ pub(super) fn data_bytes(directory: &Path) -> u64 {
 fn bytes_of(path: &Path, depth: u32) -> u64 {
     match fs::metadata(path) {
         Ok(found) if found.is_file() => found.len(),
-        Ok(_) if depth > 0 => entries(path).map(|entry| bytes_of(&entry.path(), depth - 1)).sum(),
+        Ok(_) if depth > 0 => entries(path)
+            .map(|entry| bytes_of(&entry.path(), depth - 1))
+            .sum(),
         _ => 0,
     }
 }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use consensus_api::internal::{lock};
+use consensus_api::internal::lock;
 use consensus_api::{Index, StorageError};
 
 use super::Target;
@@ -46,8 +46,15 @@ struct DurableSegment {
 
 impl Verifier {
     pub(super) const fn new(target: Target, stop: Arc<Stop>, config: &FileLogConfig) -> Self {
-        let pace = Pace { bytes_per_second: config.scrub_bytes_per_second, stop };
-        Self { target, pace, interval: config.scrub_interval }
+        let pace = Pace {
+            bytes_per_second: config.scrub_bytes_per_second,
+            stop,
+        };
+        Self {
+            target,
+            pace,
+            interval: config.scrub_interval,
+        }
     }
 
     /// Runs until the log is closed.
@@ -56,15 +63,22 @@ impl Verifier {
         while self.pace.stop.sleep(delay) {
             let started = Instant::now();
             self.verify_all();
-            tracing::debug!(seconds = started.elapsed().as_secs(), "the scrub has finished a pass");
+            tracing::debug!(
+                seconds = started.elapsed().as_secs(),
+                "the scrub has finished a pass"
+            );
             delay = self.interval;
         }
     }
 
     /// Verifies the files that exist now. Later segments wait for the next pass, so that a pass ends even if the log grows faster.
     fn verify_all(&self) {
-        let Target { directory, shared, .. } = &self.target;
-        let owner = identity::owner(&**directory).map(drop).map_err(|error| (error.into(), 0));
+        let Target {
+            directory, shared, ..
+        } = &self.target;
+        let owner = identity::owner(&**directory)
+            .map(drop)
+            .map_err(|error| (error.into(), 0));
         self.record(Subject::Identity, owner, || true);
         let logs: Vec<LogId> = shared.logs().iter().map(|(id, _)| id).collect();
         let is_running = || !self.pace.stop.is_set();
@@ -72,16 +86,24 @@ impl Verifier {
             let seq = segment.header.seq;
             let is_needed = || seq >= shared.oldest_needed_segment();
             if is_needed() {
-                self.record(Subject::Segment(seq), self.verify_segment(segment), is_needed);
+                self.record(
+                    Subject::Segment(seq),
+                    self.verify_segment(segment),
+                    is_needed,
+                );
             }
         }
-        logs.into_iter().take_while(|_| is_running()).for_each(|log| self.verify_newest_snapshot(log));
+        logs.into_iter()
+            .take_while(|_| is_running())
+            .for_each(|log| self.verify_newest_snapshot(log));
     }
 
     /// Records the result of verifying `subject`. A failure counts only if `is_needed` returns `true`.
     fn record(&self, subject: Subject, result: Result<(), Failed>, is_needed: impl Fn() -> bool) {
         let damage = &self.target.shared.damage;
-        let Err((error, offset)) = result else { return damage.clear(|damaged| damaged == subject) };
+        let Err((error, offset)) = result else {
+            return damage.clear(|damaged| damaged == subject);
+        };
         if self.pace.stop.is_set() || !is_needed() {
             return;
         }
@@ -95,21 +117,44 @@ impl Verifier {
     fn durable_segments(&self) -> Vec<DurableSegment> {
         let (synced_seq, synced_end) = self.target.shared.synced_position();
         let segments = lock(&self.target.segments);
-        let ends = segments.iter().skip(1).map(|next| next.header.prev_end).chain([synced_end]);
-        let durable = segments.iter().zip(ends).take_while(|(segment, _)| segment.header.seq <= synced_seq);
+        let ends = segments
+            .iter()
+            .skip(1)
+            .map(|next| next.header.prev_end)
+            .chain([synced_end]);
+        let durable = segments
+            .iter()
+            .zip(ends)
+            .take_while(|(segment, _)| segment.header.seq <= synced_seq);
         durable
-            .map(|(segment, end)| DurableSegment { header: segment.header, checksum: segment.checksum, end })
+            .map(|(segment, end)| DurableSegment {
+                header: segment.header,
+                checksum: segment.checksum,
+                end,
+            })
             .collect()
     }
 
     /// Verifies the header and the batches of a segment, and the checksum of each entry.
     fn verify_segment(&self, durable: &DurableSegment) -> Result<(), Failed> {
-        let DurableSegment { header, checksum, end } = *durable;
+        let DurableSegment {
+            header,
+            checksum,
+            end,
+        } = *durable;
         let directory = &*self.target.directory;
         let path = directory.path().join(segment::file_name(header.seq));
         let unreadable = |error| (StorageError::io("cannot read", &path)(error), 0);
-        let damaged =
-            |offset, problem| (StorageError::Corrupt { file: path.clone(), offset, problem }, offset);
+        let damaged = |offset, problem| {
+            (
+                StorageError::Corrupt {
+                    file: path.clone(),
+                    offset,
+                    problem,
+                },
+                offset,
+            )
+        };
         let file = PacedFile::open(&path, end, &self.pace).map_err(unreadable)?;
         let mut page = vec![0; segment::HEADER_BYTES as usize];
         file.read_at(&mut page, 0).map_err(unreadable)?;
@@ -121,10 +166,12 @@ impl Verifier {
         while scan.offset < end {
             let (offset, number, mut invalid_entry) = (scan.offset, scan.expected, None);
             let scanned = scan.next(|op, _, _| {
-                invalid_entry =
-                    invalid_entry.take().or_else(|| op.into_ops().into_iter().find_map(Result::err));
+                invalid_entry = invalid_entry
+                    .take()
+                    .or_else(|| op.into_ops().into_iter().find_map(Result::err));
             });
-            match scanned.and_then(|()| invalid_entry.map_or(Ok(()), |problem| Err(problem.into()))) {
+            match scanned.and_then(|()| invalid_entry.map_or(Ok(()), |problem| Err(problem.into())))
+            {
                 Ok(()) => {}
                 Err(ScanError::Failed(error)) => return Err((error, offset)),
                 Err(ScanError::InvalidBatch(problem)) => {
@@ -136,11 +183,20 @@ impl Verifier {
     }
 
     fn verify_newest_snapshot(&self, log: LogId) {
-        let Some(index) = self.needed_snapshot(log) else { return };
-        let path = self.target.snapshot_directory(log).join(snapshots::file_name(index.0));
+        let Some(index) = self.needed_snapshot(log) else {
+            return;
+        };
+        let path = self
+            .target
+            .snapshot_directory(log)
+            .join(snapshots::file_name(index.0));
         // An older snapshot is removed only after the newer snapshot has its name, so a listing after the failure shows that name.
         let is_needed = || self.needed_snapshot(log) == Some(index);
-        self.record(Subject::Snapshot(log, index), self.verify_snapshot(&path), is_needed);
+        self.record(
+            Subject::Snapshot(log, index),
+            self.verify_snapshot(&path),
+            is_needed,
+        );
     }
 
     /// Returns the index of the snapshot that a start would need: the newest file, unless the log records a newer snapshot. Returns `None`
@@ -148,23 +204,30 @@ impl Verifier {
     fn needed_snapshot(&self, log: LogId) -> Option<Index> {
         let logged = self.target.shared.logs().get(log)?.summary.snapshot_index();
         let newest = match fs::read_dir(self.target.snapshot_directory(log)) {
-            Ok(entries) => {
-                entries.flatten().filter_map(|entry| snapshots::index_of(entry.file_name().to_str()?)).max()
-            }
+            Ok(entries) => entries
+                .flatten()
+                .filter_map(|entry| snapshots::index_of(entry.file_name().to_str()?))
+                .max(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(_) => return None,
         };
-        newest.map(Index).max(Some(logged).filter(|logged| *logged > Index::ZERO))
+        newest
+            .map(Index)
+            .max(Some(logged).filter(|logged| *logged > Index::ZERO))
     }
 
     fn verify_snapshot(&self, path: &Path) -> Result<(), Failed> {
-        let file = PacedFile::open(path, u64::MAX, &self.pace).map_err(StorageError::io("cannot open", path));
-        let file =
-            file.and_then(|file| FinishedFile::new(file, path.to_owned())).map_err(|error| (error, 0))?;
+        let file = PacedFile::open(path, u64::MAX, &self.pace)
+            .map_err(StorageError::io("cannot open", path));
+        let file = file
+            .and_then(|file| FinishedFile::new(file, path.to_owned()))
+            .map_err(|error| (error, 0))?;
         let mut read = 0;
         while read < file.len() {
-            read += file.read_at(read, usize::MAX).map_err(|error| (error, file.block_offset(read)))?.len()
-                as u64;
+            read += file
+                .read_at(read, usize::MAX)
+                .map_err(|error| (error, file.block_offset(read)))?
+                .len() as u64;
         }
         Ok(())
     }

@@ -26,7 +26,11 @@ fn resize(bytes: &mut Vec<u8>, len: usize) {
 impl Contents {
     /// Creates a file with durable content.
     pub(super) fn durable(bytes: &[u8]) -> Self {
-        Self { current: bytes.to_vec(), durable: bytes.to_vec(), ..Self::default() }
+        Self {
+            current: bytes.to_vec(),
+            durable: bytes.to_vec(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn write(&mut self, bytes: &[u8], offset: usize) {
@@ -38,7 +42,8 @@ impl Contents {
         self.current[offset..end].copy_from_slice(bytes);
         for sector in offset / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES) {
             let start = sector * SECTOR_BYTES;
-            let version = self.current[start..self.current.len().min(start + SECTOR_BYTES)].to_vec();
+            let version =
+                self.current[start..self.current.len().min(start + SECTOR_BYTES)].to_vec();
             self.unsynced.entry(sector).or_default().push(version);
         }
     }
@@ -71,8 +76,11 @@ impl Contents {
             let start = sector * SECTOR_BYTES;
             let survives = mode == 0 || (mode > 1 && prng.roll().is_multiple_of(2));
             if survives && start < len {
-                let version_index =
-                    if mode == 0 { versions.len() - 1 } else { prng.roll() as usize % versions.len() };
+                let version_index = if mode == 0 {
+                    versions.len() - 1
+                } else {
+                    prng.roll() as usize % versions.len()
+                };
                 let version = &versions[version_index];
                 let end = len.min(start + version.len());
                 self.durable[start..end].copy_from_slice(&version[..end - start]);

@@ -17,7 +17,11 @@ pub(super) struct SimulatedFolder {
 
 impl SimulatedFolder {
     fn handle(&self, file: usize) -> Arc<dyn File> {
-        Arc::new(SimulatedFile { file, restarts: self.restarts, disk: self.disk.clone() })
+        Arc::new(SimulatedFile {
+            file,
+            restarts: self.restarts,
+            disk: self.disk.clone(),
+        })
     }
 
     fn change(&self, change: impl FnOnce(&mut State) -> io::Result<NameChange>) -> io::Result<()> {
@@ -55,31 +59,38 @@ impl Folder for SimulatedFolder {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         let state = self.disk.state();
         state.check(self.restarts)?;
-        let id = state.find(&self.path.join(name)).ok_or(io::ErrorKind::NotFound)?;
+        let id = state
+            .find(&self.path.join(name))
+            .ok_or(io::ErrorKind::NotFound)?;
         Ok(self.handle(id))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.change(|state| {
-            let id = state.find(&self.path.join(from)).ok_or(io::ErrorKind::NotFound)?;
+            let id = state
+                .find(&self.path.join(from))
+                .ok_or(io::ErrorKind::NotFound)?;
             Ok(NameChange::Renamed(from.to_owned(), to.to_owned(), id))
         })
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.change(|state| {
-            state.find(&self.path.join(name)).ok_or(io::ErrorKind::NotFound)?;
+            state
+                .find(&self.path.join(name))
+                .ok_or(io::ErrorKind::NotFound)?;
             Ok(NameChange::Removed(name.to_owned()))
         })
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.disk.operate(self.restarts, Operation::FolderSync, |state| {
-            if !state.faults.skip_folder_syncs {
-                state.names(&self.path).sync();
-            }
-            Ok(())
-        })
+        self.disk
+            .operate(self.restarts, Operation::FolderSync, |state| {
+                if !state.faults.skip_folder_syncs {
+                    state.names(&self.path).sync();
+                }
+                Ok(())
+            })
     }
 
     fn folder(&self, name: &str) -> io::Result<Arc<dyn Folder>> {
@@ -90,8 +101,13 @@ impl Folder for SimulatedFolder {
     fn folders(&self) -> io::Result<Vec<String>> {
         let state = self.disk.state();
         state.check(self.restarts)?;
-        let within = state.directories.keys().filter(|path| path.parent() == Some(&self.path));
-        Ok(within.filter_map(|path| Some(path.file_name()?.to_str()?.to_owned())).collect())
+        let within = state
+            .directories
+            .keys()
+            .filter(|path| path.parent() == Some(&self.path));
+        Ok(within
+            .filter_map(|path| Some(path.file_name()?.to_str()?.to_owned()))
+            .collect())
     }
 
     fn remove_folder(&self, name: &str) -> io::Result<()> {
@@ -110,13 +126,19 @@ impl Folder for SimulatedFolder {
         }
         let restarts = state.restarts;
         state.locks.insert(path.clone(), restarts);
-        Ok(Some(Box::new(SimulatedLock { path, restarts, disk: self.disk.clone() })))
+        Ok(Some(Box::new(SimulatedLock {
+            path,
+            restarts,
+            disk: self.disk.clone(),
+        })))
     }
 
     fn file_number(&self, name: &str) -> io::Result<Option<u128>> {
         let state = self.disk.state();
         state.check(self.restarts)?;
-        let file = state.find(&self.path.join(name)).ok_or(io::ErrorKind::NotFound)?;
+        let file = state
+            .find(&self.path.join(name))
+            .ok_or(io::ErrorKind::NotFound)?;
         Ok(Some((file as u128) << 64))
     }
 
@@ -163,7 +185,10 @@ impl File for SimulatedFile {
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
         let state = self.disk.state();
         state.check(self.restarts)?;
-        let from = state.files[self.file].current.get(offset as usize..).unwrap_or_default();
+        let from = state.files[self.file]
+            .current
+            .get(offset as usize..)
+            .unwrap_or_default();
         into.copy_from_slice(from.get(..into.len()).ok_or(io::ErrorKind::UnexpectedEof)?);
         Ok(())
     }
@@ -184,11 +209,12 @@ impl File for SimulatedFile {
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.disk.operate(self.restarts, Operation::Sync(self.file), |state| {
-            if !state.faults.skip_syncs {
-                state.files[self.file].sync();
-            }
-            Ok(())
-        })
+        self.disk
+            .operate(self.restarts, Operation::Sync(self.file), |state| {
+                if !state.faults.skip_syncs {
+                    state.files[self.file].sync();
+                }
+                Ok(())
+            })
     }
 }

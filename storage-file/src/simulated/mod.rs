@@ -74,8 +74,14 @@ pub struct Faults {
 impl SimulatedDisk {
     /// Creates an empty disk whose randomness derives from `seed`.
     pub fn new(seed: u64) -> Self {
-        let state = State { prng: Prng(seed), has_power: true, ..State::default() };
-        Self { state: Arc::new(Mutex::new(state)) }
+        let state = State {
+            prng: Prng(seed),
+            has_power: true,
+            ..State::default()
+        };
+        Self {
+            state: Arc::new(Mutex::new(state)),
+        }
     }
 
     /// Opens a directory, and creates it durably if it is missing.
@@ -83,7 +89,11 @@ impl SimulatedDisk {
         let path = path.as_ref().to_owned();
         let mut state = self.state();
         state.directories.entry(path.clone()).or_default();
-        Arc::new(SimulatedFolder { path, restarts: state.restarts, disk: self.clone() })
+        Arc::new(SimulatedFolder {
+            path,
+            restarts: state.restarts,
+            disk: self.clone(),
+        })
     }
 
     /// Sets the file system properties. If `volume` renumbers files, as FAT does, a crash after an unsynced rename over an existing file
@@ -132,7 +142,9 @@ impl SimulatedDisk {
             volume: state.volume,
             ..State::default()
         };
-        Self { state: Arc::new(Mutex::new(forked)) }
+        Self {
+            state: Arc::new(Mutex::new(forked)),
+        }
     }
 
     /// Returns a file-level copy of the disk, as restored from a backup: the files get new inode numbers.
@@ -141,7 +153,11 @@ impl SimulatedDisk {
         let copy = self.fork(seed);
         let mut state = copy.state();
         let original_count = state.files.len();
-        let copies: Vec<Contents> = state.files.iter().map(|file| Contents::durable(&file.current)).collect();
+        let copies: Vec<Contents> = state
+            .files
+            .iter()
+            .map(|file| Contents::durable(&file.current))
+            .collect();
         state.files.extend(copies);
         for names in state.directories.values_mut() {
             names.renumber(|file| file + original_count);
@@ -169,7 +185,9 @@ impl SimulatedDisk {
     /// Returns the total number of bytes ever written to a file.
     pub fn written_bytes(&self, file: impl AsRef<Path>) -> u64 {
         let state = self.state();
-        state.find(file.as_ref()).map_or(0, |id| state.files[id].written)
+        state
+            .find(file.as_ref())
+            .map_or(0, |id| state.files[id].written)
     }
 
     /// Changes a file's content durably with `how`, bypassing all handles. Does nothing if the file is missing.
@@ -251,7 +269,11 @@ impl State {
 
     fn find(&self, path: &Path) -> Option<usize> {
         let name = path.file_name()?.to_str()?;
-        self.directories.get(path.parent()?)?.current.get(name).copied()
+        self.directories
+            .get(path.parent()?)?
+            .current
+            .get(name)
+            .copied()
     }
 
     fn names(&mut self, directory: &Path) -> &mut Names {

@@ -32,7 +32,9 @@ impl Names {
 
     /// Maps every file to a new number, and makes all names durable.
     pub(super) fn renumber(&mut self, other: impl Fn(usize) -> usize) {
-        self.current.values_mut().for_each(|file| *file = other(*file));
+        self.current
+            .values_mut()
+            .for_each(|file| *file = other(*file));
         self.sync();
     }
 
@@ -43,7 +45,8 @@ impl Names {
                 continue;
             }
             let replaced = change.apply(&mut self.durable);
-            if let Some(name) = replaced.filter(|_| loses_replaced && prng.roll().is_multiple_of(2)) {
+            if let Some(name) = replaced.filter(|_| loses_replaced && prng.roll().is_multiple_of(2))
+            {
                 self.durable.remove(name);
             }
         }

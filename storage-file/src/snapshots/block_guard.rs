@@ -27,7 +27,11 @@ impl BlockGuard {
             _ => return Ok(None),
         }
         // The file may be read-only, for example in a copy. The guard then only keeps other guards from truncating the file.
-        let file = File::options().read(true).write(true).open(path).or_else(|_| File::open(path))?;
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .open(path)
+            .or_else(|_| File::open(path))?;
         file.try_lock_shared()?;
         Ok(Some(Self(file)))
     }
@@ -58,7 +62,9 @@ impl Drop for BlockGuard {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use consensus_api::{Generation, Index, LogStorage, Membership, NodeId, SnapshotMark, SnapshotStorage};
+    use consensus_api::{
+        Generation, Index, LogStorage, Membership, NodeId, SnapshotMark, SnapshotStorage,
+    };
     use futures::executor::block_on;
 
     use super::*;
@@ -67,7 +73,11 @@ mod tests {
     /// Writes a snapshot larger than one step. Returns its open file, whose length the test can query after the file is unlinked.
     fn write(snapshots: &dyn SnapshotStorage, directory: &Path, index: u64) -> File {
         let membership = Membership::of_voters([NodeId(1)]).unwrap();
-        let mark = SnapshotMark { index: Index(index), generation: Generation::ZERO, membership };
+        let mark = SnapshotMark {
+            index: Index(index),
+            generation: Generation::ZERO,
+            membership,
+        };
         let mut writer = block_on(snapshots.begin(&mark)).unwrap();
         while writer.len() <= STEP_BYTES {
             block_on(writer.append(Bytes::from(vec![7; 1 << 20]))).unwrap();
@@ -89,7 +99,10 @@ mod tests {
         let snapshots = log.snapshots();
         let len = |file: &File| file.metadata().unwrap().len();
 
-        let (unread, read) = (write(&*snapshots, directory, 1), write(&*snapshots, directory, 2));
+        let (unread, read) = (
+            write(&*snapshots, directory, 1),
+            write(&*snapshots, directory, 2),
+        );
         assert_eq!(len(&unread), 0);
 
         let [first, second] = [(); 2].map(|()| block_on(snapshots.latest()).unwrap().unwrap());
@@ -98,7 +111,11 @@ mod tests {
         assert_eq!(block_on(second.read_at(STEP_BYTES, 1)).unwrap(), [7][..]);
         drop(second);
 
-        fs::hard_link(directory.join("snapshots/0000000000000003.snap"), directory.join("kept")).unwrap();
+        fs::hard_link(
+            directory.join("snapshots/0000000000000003.snap"),
+            directory.join("kept"),
+        )
+        .unwrap();
         write(&*snapshots, directory, 4);
         assert_eq!(len(&read), 0);
         assert!(len(&linked) > STEP_BYTES);

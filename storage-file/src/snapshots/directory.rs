@@ -28,12 +28,18 @@ pub(crate) struct SnapshotDirectory {
 
 impl SnapshotDirectory {
     pub(crate) fn new(root: Arc<dyn Folder>, group_name: Option<String>) -> Self {
-        Self { root, group_name, opened: Arc::default() }
+        Self {
+            root,
+            group_name,
+            opened: Arc::default(),
+        }
     }
 
     /// Opens the directory, and creates it durably if it is missing.
     pub(crate) fn open(&self) -> Result<Arc<dyn Folder>, StorageError> {
-        let Some(name) = &self.group_name else { return open_group_0_directory(&*self.root) };
+        let Some(name) = &self.group_name else {
+            return open_group_0_directory(&*self.root);
+        };
         if let Some(opened) = self.opened.get().filter(|opened| opened.list().is_ok()) {
             return Ok(opened.clone());
         }
@@ -49,7 +55,10 @@ pub(super) fn open_group_0_directory(root: &dyn Folder) -> Result<Arc<dyn Folder
 }
 
 fn open_subdirectory(parent: &dyn Folder, name: &str) -> Result<Arc<dyn Folder>, StorageError> {
-    parent.folder(name).map_err(StorageError::io("cannot create the directory", parent.path().join(name)))
+    parent.folder(name).map_err(StorageError::io(
+        "cannot create the directory",
+        parent.path().join(name),
+    ))
 }
 
 #[cfg(test)]
@@ -60,8 +69,10 @@ mod tests {
     #[test]
     fn group_directory_is_cached_until_removed() {
         let root = tempfile::tempdir().unwrap();
-        let directory =
-            SnapshotDirectory::new(Arc::new(RealFolder::open(root.path()).unwrap()), Some("7".to_owned()));
+        let directory = SnapshotDirectory::new(
+            Arc::new(RealFolder::open(root.path()).unwrap()),
+            Some("7".to_owned()),
+        );
         let first = directory.open().unwrap();
         assert!(Arc::ptr_eq(&first, &directory.clone().open().unwrap()));
         std::fs::remove_dir(first.path()).unwrap();

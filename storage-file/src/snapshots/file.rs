@@ -74,7 +74,15 @@ impl UnfinishedFile {
         let file = recycled.retry_when_full(|| directory.create(name))?;
         recycled.retry_when_full(|| file.write_at(&header, 0))?;
         let end = header.len() as u64;
-        Ok(Self { file, recycled, salt, buffered: Vec::new(), blocks: 0, end, synced: 0 })
+        Ok(Self {
+            file,
+            recycled,
+            salt,
+            buffered: Vec::new(),
+            blocks: 0,
+            end,
+            synced: 0,
+        })
     }
 
     /// Reopens the partial file `name`, and truncates it before its first incomplete or damaged block. `len` is the length of the
@@ -93,8 +101,12 @@ impl UnfinishedFile {
         let size = file.size()?;
         let mut head = vec![0; size.min((HEADER_BYTES + MEMBERSHIP_BYTES_MAX) as u64) as usize];
         file.read_at(&mut head, 0)?;
-        let header = decode_header(&head).and_then(Result::ok).filter(|(found, ..)| found == mark);
-        let Some((_, salt, mut end)) = header else { return Ok(None) };
+        let header = decode_header(&head)
+            .and_then(Result::ok)
+            .filter(|(found, ..)| found == mark);
+        let Some((_, salt, mut end)) = header else {
+            return Ok(None);
+        };
         let (mut buffered, mut blocks) = (Vec::new(), 0);
         while buffered.is_empty() {
             let bytes = (len - blocks * BLOCK_BYTES as u64).min(BLOCK_BYTES as u64) as usize;
@@ -109,7 +121,15 @@ impl UnfinishedFile {
             }
         }
         file.set_size(end)?;
-        Ok(Some(Self { file, recycled: recycled.clone(), salt, buffered, blocks, end, synced: 0 }))
+        Ok(Some(Self {
+            file,
+            recycled: recycled.clone(),
+            salt,
+            buffered,
+            blocks,
+            end,
+            synced: 0,
+        }))
     }
 
     pub(crate) fn len(&self) -> u64 {
@@ -133,7 +153,8 @@ impl UnfinishedFile {
         block.put_u32_le(self.buffered.len() as u32);
         block.put_u32_le(checksum(self.salt, self.blocks, &self.buffered));
         block.append(&mut self.buffered);
-        self.recycled.retry_when_full(|| self.file.write_at(&block, self.end))?;
+        self.recycled
+            .retry_when_full(|| self.file.write_at(&block, self.end))?;
         self.end += block.len() as u64;
         self.blocks += 1;
         if self.end - self.synced >= SYNC_BYTES {
@@ -154,7 +175,8 @@ impl UnfinishedFile {
         footer.put_u64_le(len);
         footer.put_u32_le(0);
         footer.put_u32_le(checksum(self.salt, u64::MAX, &footer));
-        self.recycled.retry_when_full(|| self.file.write_at(&footer, self.end))?;
+        self.recycled
+            .retry_when_full(|| self.file.write_at(&footer, self.end))?;
         if mutated("file/snapshot-not-synced") {
             return Ok(());
         }
@@ -185,33 +207,52 @@ pub(crate) struct FinishedFile {
 impl FinishedFile {
     pub(crate) fn open(directory: &dyn Folder, name: &str) -> Result<Self, StorageError> {
         let path = directory.path().join(name);
-        let file = directory.open(name).map_err(StorageError::io("cannot open", &path))?;
+        let file = directory
+            .open(name)
+            .map_err(StorageError::io("cannot open", &path))?;
         Self::new(file, path)
     }
 
     /// Verifies the header and the footer of `file`. `path` is only used in error messages.
     pub(crate) fn new(file: Arc<dyn File>, path: PathBuf) -> Result<Self, StorageError> {
-        let size = file.size().map_err(StorageError::io("cannot read", &path))?;
+        let size = file
+            .size()
+            .map_err(StorageError::io("cannot read", &path))?;
         let read = |at: u64, bytes: u64| {
             let mut into = vec![0; bytes as usize];
-            file.read_at(&mut into, at).map_err(StorageError::io("cannot read", &path)).map(|()| into)
+            file.read_at(&mut into, at)
+                .map_err(StorageError::io("cannot read", &path))
+                .map(|()| into)
         };
         let head = read(0, size.min((HEADER_BYTES + MEMBERSHIP_BYTES_MAX) as u64))?;
         let header = match decode_header(&head) {
             Some(Ok(header)) => header,
             Some(Err(found)) => {
-                return Err(StorageError::Version { path, found, oldest: 1, supported: FORMAT_VERSION });
+                return Err(StorageError::Version {
+                    path,
+                    found,
+                    oldest: 1,
+                    supported: FORMAT_VERSION,
+                });
             }
             None => return Err(damaged(path, 0, "its header is invalid")),
         };
         let (mark, salt, start) = header;
         let footer_at = size.saturating_sub(FOOTER_BYTES as u64).max(start);
         let footer = read(footer_at, size.saturating_sub(footer_at))?;
-        let len = decode_footer(&footer, salt).filter(|len| blocks_end(start, *len) == Some(footer_at));
+        let len =
+            decode_footer(&footer, salt).filter(|len| blocks_end(start, *len) == Some(footer_at));
         let Some(len) = len else {
             return Err(damaged(path, footer_at, "its end marker is invalid"));
         };
-        Ok(Self { file, path, mark, salt, start, len })
+        Ok(Self {
+            file,
+            path,
+            mark,
+            salt,
+            start,
+            len,
+        })
     }
 
     pub(crate) fn mark(&self) -> &SnapshotMark {
@@ -245,7 +286,13 @@ impl FinishedFile {
 }
 
 /// Reads the block `number`, which begins at the offset `at` and holds `len` bytes. Returns `None` if the block is damaged.
-fn read_block(file: &dyn File, at: u64, salt: u64, number: u64, len: usize) -> io::Result<Option<Bytes>> {
+fn read_block(
+    file: &dyn File,
+    at: u64,
+    salt: u64,
+    number: u64,
+    len: usize,
+) -> io::Result<Option<Bytes>> {
     let mut block = vec![0; BLOCK_HEADER_BYTES + len];
     file.read_at(&mut block, at)?;
     let mut block = Bytes::from(block);
@@ -254,8 +301,16 @@ fn read_block(file: &dyn File, at: u64, salt: u64, number: u64, len: usize) -> i
 }
 
 fn damaged(file: PathBuf, offset: u64, fault: &str) -> StorageError {
-    let problem = Corruption { fault, remedy: Some(CorruptionRemedy::ReplaceSnapshot) }.to_text();
-    StorageError::Corrupt { file, offset, problem }
+    let problem = Corruption {
+        fault,
+        remedy: Some(CorruptionRemedy::ReplaceSnapshot),
+    }
+    .to_text();
+    StorageError::Corrupt {
+        file,
+        offset,
+        problem,
+    }
 }
 
 /// Returns the mark, the salt and the offset of the first block, or `Err` with an unsupported version. Returns `None` if the header is
@@ -276,7 +331,15 @@ fn decode_header(bytes: &[u8]) -> Option<Result<(SnapshotMark, u64, u64), u32>> 
     let index = Index(from.get_u64_le());
     let generation = Generation::decode(&mut from).ok()?;
     let membership = Membership::decode(bytes.get(HEADER_BYTES..start)?).ok()?;
-    Some(Ok((SnapshotMark { index, generation, membership }, salt, start as u64)))
+    Some(Ok((
+        SnapshotMark {
+            index,
+            generation,
+            membership,
+        },
+        salt,
+        start as u64,
+    )))
 }
 
 /// Returns the snapshot's length in bytes, or `None` if the footer is damaged.
@@ -290,6 +353,8 @@ fn decode_footer(bytes: &[u8], salt: u64) -> Option<u64> {
 
 /// Returns the end offset of the blocks that hold `len` bytes and begin at `start`.
 fn blocks_end(start: u64, len: u64) -> Option<u64> {
-    let headers = len.div_ceil(BLOCK_BYTES as u64).checked_mul(BLOCK_HEADER_BYTES as u64)?;
+    let headers = len
+        .div_ceil(BLOCK_BYTES as u64)
+        .checked_mul(BLOCK_HEADER_BYTES as u64)?;
     start.checked_add(len)?.checked_add(headers)
 }

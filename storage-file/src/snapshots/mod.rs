@@ -72,7 +72,12 @@ impl FileSnapshots {
         let unfinished = self.io_thread.run(move || make(directory.open()?)).await?;
         let len = unfinished.file.as_ref().map_or(0, UnfinishedFile::len);
         let unfinished = DropOnIoThread::new(Mutex::new(unfinished), &self.io_thread);
-        Ok(Box::new(FileSnapshotWriter { unfinished, len, log: self.log, shared: self.shared.clone() }))
+        Ok(Box::new(FileSnapshotWriter {
+            unfinished,
+            len,
+            log: self.log,
+            shared: self.shared.clone(),
+        }))
     }
 }
 
@@ -94,7 +99,11 @@ pub(crate) fn index_of(name: &str) -> Option<u64> {
 
 /// Returns the log indices of the finished snapshots, in ascending order.
 fn finished_indices(directory: &dyn Folder) -> io::Result<Vec<u64>> {
-    let mut indices: Vec<u64> = directory.list()?.iter().filter_map(|name| index_of(name)).collect();
+    let mut indices: Vec<u64> = directory
+        .list()?
+        .iter()
+        .filter_map(|name| index_of(name))
+        .collect();
     indices.sort_unstable();
     Ok(indices)
 }
@@ -106,15 +115,22 @@ fn partial_name(incoming: &IncomingSnapshot) -> String {
 
 /// Removes the partly received snapshots for which `is_kept` returns `false`.
 fn remove_partial(directory: &dyn Folder, is_kept: impl Fn(&str) -> bool) -> io::Result<()> {
-    let names = directory.list()?.into_iter().filter(|name| name.ends_with(PARTIAL));
-    names.filter(|name| !is_kept(name)).try_for_each(|name| directory.remove(&name))
+    let names = directory
+        .list()?
+        .into_iter()
+        .filter(|name| name.ends_with(PARTIAL));
+    names
+        .filter(|name| !is_kept(name))
+        .try_for_each(|name| directory.remove(&name))
 }
 
 /// Removes all finished snapshots but the newest, and partly received snapshots that are not newer. Open readers and writers are not
 /// affected.
 fn remove_obsolete(directory: &dyn Folder) -> io::Result<()> {
     let mut indices = finished_indices(directory)?;
-    let Some(newest) = indices.pop().map(file_name) else { return Ok(()) };
+    let Some(newest) = indices.pop().map(file_name) else {
+        return Ok(());
+    };
     for older in indices.into_iter().map(file_name) {
         // Without the guard the kernel frees the whole file at once, which only delays the log.
         let _guard = BlockGuard::acquire(&directory.path().join(&older));
@@ -131,14 +147,22 @@ pub(crate) fn remove_leftovers(parent: &dyn Folder) -> Result<(), StorageError> 
 /// Removes temporary and obsolete files from the snapshot directory `directory`, and makes the finished snapshots durable.
 pub(crate) fn remove_leftovers_in(directory: &dyn Folder) -> Result<(), StorageError> {
     let remove = || {
-        for name in directory.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
+        for name in directory
+            .list()?
+            .into_iter()
+            .filter(|name| name.ends_with(UNFINISHED))
+        {
             directory.remove(&name)?;
         }
         // The newest snapshot must be durable before older snapshots are removed.
         directory.sync()?;
         remove_obsolete(directory)?;
         // Keep only the newest partly received snapshot.
-        let newest_partial = directory.list()?.into_iter().filter(|name| name.ends_with(PARTIAL)).max();
+        let newest_partial = directory
+            .list()?
+            .into_iter()
+            .filter(|name| name.ends_with(PARTIAL))
+            .max();
         remove_partial(directory, |name| newest_partial.as_deref() == Some(name))
     };
     remove().map_err(StorageError::io("cannot clean up", directory.path()))
@@ -164,8 +188,12 @@ pub(crate) fn newest(parent: &dyn Folder) -> Result<Option<SnapshotMark>, Storag
 }
 
 fn newest_file(directory: &dyn Folder) -> Result<Option<FinishedFile>, StorageError> {
-    let indices = finished_indices(directory).map_err(StorageError::io("cannot list", directory.path()))?;
-    indices.last().map(|index| FinishedFile::open(directory, &file_name(*index))).transpose()
+    let indices =
+        finished_indices(directory).map_err(StorageError::io("cannot list", directory.path()))?;
+    indices
+        .last()
+        .map(|index| FinishedFile::open(directory, &file_name(*index)))
+        .transpose()
 }
 
 /// Returns the store ID in `snapshots/IDENTITY`, or `None` if that file is missing or damaged.
@@ -176,7 +204,9 @@ pub(crate) fn store_of(parent: &dyn Folder) -> Result<Option<StoreId>, StorageEr
 /// Reads and verifies the newest snapshot. Returns its last log index, or 0 if there is no snapshot.
 #[cfg(feature = "tool")]
 pub(crate) fn verify(directory: &SnapshotDirectory) -> Result<Index, StorageError> {
-    let Some(file) = newest_file(&*directory.open()?)? else { return Ok(Index::ZERO) };
+    let Some(file) = newest_file(&*directory.open()?)? else {
+        return Ok(Index::ZERO);
+    };
     let mut read = 0;
     while read < file.len() {
         read += file.read_at(read, usize::MAX)?.len() as u64;
@@ -201,24 +231,30 @@ impl SnapshotStorage for FileSnapshots {
         .await
     }
 
-    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(
+        &self,
+        incoming: &IncomingSnapshot,
+    ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let temporary_name = partial_name(incoming);
         let (incoming, recycled) = (incoming.clone(), self.recycled.clone());
         self.write(move |directory| {
             let sender_tag = format!(".{:032x}.", incoming.store.0);
             let (mark, len) = (incoming.mark, incoming.len);
             // If the partial file cannot be resumed or read, start over.
-            let resumed = UnfinishedFile::resume(&*directory, &temporary_name, &mark, len, &recycled)
-                .unwrap_or_default();
+            let resumed =
+                UnfinishedFile::resume(&*directory, &temporary_name, &mark, len, &recycled)
+                    .unwrap_or_default();
             // Remove this sender's other partial files. The partial files of other senders stay.
-            let is_kept =
-                |name: &str| !name.contains(&sender_tag) || resumed.is_some() && *name == temporary_name;
+            let is_kept = |name: &str| {
+                !name.contains(&sender_tag) || resumed.is_some() && *name == temporary_name
+            };
             let cleaned_up = remove_partial(&*directory, is_kept);
             let file = cleaned_up.and_then(|()| match resumed {
                 Some(file) => Ok(file),
                 None => UnfinishedFile::create(&*directory, &temporary_name, &mark, &recycled),
             });
-            let mut unfinished = UnfinishedSnapshot::new(file, directory, recycled, temporary_name, mark)?;
+            let mut unfinished =
+                UnfinishedSnapshot::new(file, directory, recycled, temporary_name, mark)?;
             unfinished.is_resumable = true;
             Ok(unfinished)
         })
@@ -227,12 +263,18 @@ impl SnapshotStorage for FileSnapshots {
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         let (directory, log, shared) = (self.directory.clone(), self.log, self.shared.clone());
-        let opened = self
-            .io_thread
-            .run(move || GuardedFile::open_newest(Owner { directory: directory.open()?, log, shared }));
+        let opened = self.io_thread.run(move || {
+            GuardedFile::open_newest(Owner {
+                directory: directory.open()?,
+                log,
+                shared,
+            })
+        });
         let opened = opened.await?;
         Ok(opened.map(|file| {
-            Box::new(FileSnapshotReader { file: DropOnIoThread::new(file, &self.io_thread) }) as Box<_>
+            Box::new(FileSnapshotReader {
+                file: DropOnIoThread::new(file, &self.io_thread),
+            }) as Box<_>
         }))
     }
 }
@@ -260,19 +302,31 @@ impl UnfinishedSnapshot {
     ) -> Result<Self, StorageError> {
         let path = directory.path().join(&temporary_name);
         let file = Some(file.map_err(StorageError::io("cannot write", &path))?);
-        Ok(Self { directory, recycled, temporary_name, mark, path, file, is_resumable: false })
+        Ok(Self {
+            directory,
+            recycled,
+            temporary_name,
+            mark,
+            path,
+            file,
+            is_resumable: false,
+        })
     }
 
     fn append(&mut self, chunk: &[u8]) -> Result<(), StorageError> {
         let mut file = self.file.take().ok_or(StorageError::Poisoned)?;
-        file.append(chunk).map_err(StorageError::io("cannot write", &self.path))?;
+        file.append(chunk)
+            .map_err(StorageError::io("cannot write", &self.path))?;
         self.file = Some(file);
         Ok(())
     }
 
     fn finish(&mut self) -> Result<(), StorageError> {
         let file = self.file.take().ok_or(StorageError::Poisoned)?;
-        if self.newest().is_ok_and(|newest| newest > Some(self.mark.index.0)) {
+        if self
+            .newest()
+            .is_ok_and(|newest| newest > Some(self.mark.index.0))
+        {
             return Ok(()); // a newer snapshot exists, and this file may have been removed already
         }
         let name = file_name(self.mark.index.0);
@@ -280,8 +334,11 @@ impl UnfinishedSnapshot {
             file.finish()?;
             // Keep an existing snapshot with the same mark. The 2 snapshots may differ in their bytes, and a peer that is receiving the
             // existing snapshot must not get bytes of the new snapshot.
-            if !FinishedFile::open(&*self.directory, &name).is_ok_and(|first| *first.mark() == self.mark) {
-                self.recycled.retry_when_full(|| self.directory.rename(&self.temporary_name, &name))?;
+            if !FinishedFile::open(&*self.directory, &name)
+                .is_ok_and(|first| *first.mark() == self.mark)
+            {
+                self.recycled
+                    .retry_when_full(|| self.directory.rename(&self.temporary_name, &name))?;
             }
             if mutated("file/snapshot-name-not-synced") {
                 return Ok(());
@@ -297,7 +354,10 @@ impl UnfinishedSnapshot {
 
     /// Returns whether the partial file is intact and newer than all finished snapshots.
     fn is_still_needed(&self) -> bool {
-        self.file.is_some() && self.newest().is_ok_and(|newest| newest < Some(self.mark.index.0))
+        self.file.is_some()
+            && self
+                .newest()
+                .is_ok_and(|newest| newest < Some(self.mark.index.0))
     }
 
     fn newest(&self) -> io::Result<Option<u64>> {
@@ -323,7 +383,10 @@ struct DropOnIoThread<T: Send + Sync + 'static> {
 
 impl<T: Send + Sync + 'static> DropOnIoThread<T> {
     fn new(value: T, io_thread: &IoThread) -> Self {
-        Self { value: Some(Arc::new(value)), io_thread: io_thread.clone() }
+        Self {
+            value: Some(Arc::new(value)),
+            io_thread: io_thread.clone(),
+        }
     }
 }
 
@@ -331,7 +394,9 @@ impl<T: Send + Sync + 'static> Deref for DropOnIoThread<T> {
     type Target = Arc<T>;
 
     fn deref(&self) -> &Arc<T> {
-        self.value.as_ref().expect("the value is only taken in `drop`")
+        self.value
+            .as_ref()
+            .expect("the value is only taken in `drop`")
     }
 }
 
@@ -357,20 +422,27 @@ impl SnapshotWriter for FileSnapshotWriter {
 
     async fn append(&mut self, chunk: Bytes) -> Result<(), StorageError> {
         if chunk.len() > SNAPSHOT_CHUNK_BYTES_MAX {
-            return Err(StorageError::Unsupported { what: "a chunk of a snapshot is at most 1 MiB" });
+            return Err(StorageError::Unsupported {
+                what: "a chunk of a snapshot is at most 1 MiB",
+            });
         }
         let (unfinished, bytes) = (Arc::clone(&self.unfinished), chunk.len() as u64);
-        self.unfinished.io_thread.run(move || lock(&unfinished).append(&chunk)).await?;
+        self.unfinished
+            .io_thread
+            .run(move || lock(&unfinished).append(&chunk))
+            .await?;
         self.len += bytes;
         Ok(())
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        let (unfinished, log, shared) = (Arc::clone(&self.unfinished), self.log, self.shared.clone());
+        let (unfinished, log, shared) =
+            (Arc::clone(&self.unfinished), self.log, self.shared.clone());
         let finish = move || {
             let mut unfinished = lock(&unfinished);
             unfinished.finish()?;
-            let older = Subject::Snapshot(log, Index::ZERO)..Subject::Snapshot(log, unfinished.mark.index);
+            let older =
+                Subject::Snapshot(log, Index::ZERO)..Subject::Snapshot(log, unfinished.mark.index);
             shared.damage.clear(|subject| older.contains(&subject));
             Ok(())
         };
@@ -380,7 +452,10 @@ impl SnapshotWriter for FileSnapshotWriter {
 
 /// Returns the index of the snapshot that `log` records, or 0.
 pub(crate) fn logged_index(shared: &Shared, log: LogId) -> Index {
-    shared.logs().get(log).map_or(Index::ZERO, |log| log.summary.snapshot_index())
+    shared
+        .logs()
+        .get(log)
+        .map_or(Index::ZERO, |log| log.summary.snapshot_index())
 }
 
 /// The log that an open snapshot belongs to.
@@ -393,14 +468,19 @@ struct Owner {
 impl Owner {
     /// Records the damage that `error` proves at `offset` of the snapshot at `index`, unless a newer snapshot has replaced that snapshot.
     fn report(&self, index: Index, error: &StorageError, offset: u64) {
-        let Some(fault) = Fault::of(error, offset) else { return };
-        if finished_indices(&*self.directory).is_ok_and(|indices| indices.last() <= Some(&index.0)) {
+        let Some(fault) = Fault::of(error, offset) else {
+            return;
+        };
+        if finished_indices(&*self.directory).is_ok_and(|indices| indices.last() <= Some(&index.0))
+        {
             self.record(index, fault);
         }
     }
 
     fn record(&self, index: Index, fault: Fault) {
-        self.shared.damage.record(Subject::Snapshot(self.log, index), fault);
+        self.shared
+            .damage
+            .record(Subject::Snapshot(self.log, index), fault);
         self.shared.wake();
     }
 }
@@ -417,26 +497,40 @@ impl GuardedFile {
     /// Opens the newest snapshot. Records damage if its header or footer is invalid, or if the log records a newer snapshot.
     fn open_newest(owner: Owner) -> Result<Option<Self>, StorageError> {
         let (directory, logged) = (&*owner.directory, logged_index(&owner.shared, owner.log));
-        let indices =
-            finished_indices(directory).map_err(StorageError::io("cannot list", directory.path()))?;
+        let indices = finished_indices(directory)
+            .map_err(StorageError::io("cannot list", directory.path()))?;
         let newest = indices.last().copied().map(Index);
         if newest.unwrap_or_default() < logged {
             let file = directory.path().join(file_name(logged.0));
-            owner.record(logged, Fault { file, offset: 0, problem: "the file is missing".to_owned() });
+            owner.record(
+                logged,
+                Fault {
+                    file,
+                    offset: 0,
+                    problem: "the file is missing".to_owned(),
+                },
+            );
         }
         let Some(index) = newest else { return Ok(None) };
         let name = file_name(index.0);
-        let finished =
-            FinishedFile::open(directory, &name).inspect_err(|error| owner.report(index, error, 0))?;
+        let finished = FinishedFile::open(directory, &name)
+            .inspect_err(|error| owner.report(index, error, 0))?;
         let path = directory.path().join(name);
         let guard = BlockGuard::acquire(&path).map_err(StorageError::io("cannot open", &path))?;
-        Ok(Some(Self { finished, owner, _guard: guard }))
+        Ok(Some(Self {
+            finished,
+            owner,
+            _guard: guard,
+        }))
     }
 
     fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
-        let Self { finished, owner, .. } = self;
-        let report =
-            |error: &StorageError| owner.report(finished.mark().index, error, finished.block_offset(offset));
+        let Self {
+            finished, owner, ..
+        } = self;
+        let report = |error: &StorageError| {
+            owner.report(finished.mark().index, error, finished.block_offset(offset))
+        };
         finished.read_at(offset, bytes_max).inspect_err(report)
     }
 }
@@ -457,6 +551,9 @@ impl SnapshotReader for FileSnapshotReader {
 
     async fn read_at(&self, offset: u64, bytes_max: usize) -> Result<Bytes, StorageError> {
         let file = Arc::clone(&self.file);
-        self.file.io_thread.run(move || file.read_at(offset, bytes_max)).await
+        self.file
+            .io_thread
+            .run(move || file.read_at(offset, bytes_max))
+            .await
     }
 }

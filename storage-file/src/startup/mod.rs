@@ -23,21 +23,49 @@ pub(crate) fn attach(
     allows_groups: bool,
 ) -> Result<(Writer, Recovered), StorageError> {
     let directory = resources.directory.clone();
-    let Validated { store, is_substitute, recovery } = validation::validate(&*directory, identity, config)?;
-    let RecoveredLog { logs, segments, spares, last, warnings } = recovery;
+    let Validated {
+        store,
+        is_substitute,
+        recovery,
+    } = validation::validate(&*directory, identity, config)?;
+    let RecoveredLog {
+        logs,
+        segments,
+        spares,
+        last,
+        warnings,
+    } = recovery;
     if logs.is_shared() && !allows_groups {
-        return Err(DirectoryOfHost { path: directory.path().to_owned() }.into_error());
+        return Err(DirectoryOfHost {
+            path: directory.path().to_owned(),
+        }
+        .into_error());
     }
     resync_tail(&*directory, &last)?;
     // Keep the first spare (a preallocated, unused segment file) if it has the configured size. Remove all other spares.
-    let spare_file = spares.first().map(|seq| spare::adopt(&*directory, *seq, resources.segment_bytes));
+    let spare_file = spares
+        .first()
+        .map(|seq| spare::adopt(&*directory, *seq, resources.segment_bytes));
     let spare_file = spare_file.transpose()?.flatten();
     validation::remove_leftovers(&*directory, &spares[usize::from(spare_file.is_some())..])?;
     snapshots::remove_leftovers(&*directory)?;
     snapshots::copy_identity(&*directory, identity, store, is_substitute)?;
-    let recovered = Recovered { store, outline: logs.first.summary.clone(), is_substitute, notes: warnings };
+    let recovered = Recovered {
+        store,
+        outline: logs.first.summary.clone(),
+        is_substitute,
+        notes: warnings,
+    };
     *resources.shared.logs() = logs;
-    let writer = Writer::start(resources, RecoveredSegments { store, segments, last, spare: spare_file })?;
+    let writer = Writer::start(
+        resources,
+        RecoveredSegments {
+            store,
+            segments,
+            last,
+            spare: spare_file,
+        },
+    )?;
     Ok((writer, recovered))
 }
 
@@ -46,7 +74,12 @@ pub(crate) fn attach(
 /// A killed process leaves bytes that are readable but not durable. A sync alone is not enough: after a failed sync the kernel may
 /// consider the pages clean.
 fn resync_tail(directory: &dyn Folder, last: &LastSegment) -> Result<(), StorageError> {
-    let LastSegment { segment, unconfirmed, end, .. } = last;
+    let LastSegment {
+        segment,
+        unconfirmed,
+        end,
+        ..
+    } = last;
     let resync_tail = || {
         let file = segment.file(directory)?;
         file.write_at(unconfirmed, end - unconfirmed.len() as u64)?;

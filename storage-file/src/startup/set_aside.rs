@@ -25,7 +25,10 @@ pub(crate) fn whole_log(directory: &dyn Folder, store: StoreId) -> Result<(), St
             .try_for_each(|name| directory.rename(name, &free_name(&names, name, store)))?;
         directory.sync()
     };
-    set_aside().map_err(StorageError::io("cannot set aside the log in", directory.path()))
+    set_aside().map_err(StorageError::io(
+        "cannot set aside the log in",
+        directory.path(),
+    ))
 }
 
 /// Sets the log aside without creating a new log. The next start finds no owner, and creates a log that replaces the files set aside.
@@ -40,7 +43,10 @@ pub(crate) fn for_next_start(directory: &dyn Folder, store: StoreId) -> Result<(
         }
         snapshots.sync()
     };
-    set_aside().map_err(StorageError::io("cannot set aside the log in", directory.path()))
+    set_aside().map_err(StorageError::io(
+        "cannot set aside the log in",
+        directory.path(),
+    ))
 }
 
 /// Truncates the log at `offset` of the segment `file`. Later segments and a copy of the segment are set aside, and the rest of the
@@ -51,10 +57,17 @@ pub(crate) fn truncate_log(
     offset: u64,
     store: StoreId,
 ) -> Result<bool, StorageError> {
-    let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let Some(seq) = segment::seq_of(name) else { return Ok(false) };
+    let name = file
+        .file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default();
+    let Some(seq) = segment::seq_of(name) else {
+        return Ok(false);
+    };
     if offset < segment::HEADER_BYTES {
-        let is_preceded = recovery::list(directory)?.first().is_some_and(|first| *first < seq);
+        let is_preceded = recovery::list(directory)?
+            .first()
+            .is_some_and(|first| *first < seq);
         if is_preceded {
             segments_from(directory, seq, store)?;
         }
@@ -94,12 +107,16 @@ fn segments_from(directory: &dyn Folder, first: u64, store: StoreId) -> Result<(
         }
         Ok(())
     };
-    set_aside().map_err(StorageError::io("cannot set aside segments in", directory.path()))
+    set_aside().map_err(StorageError::io(
+        "cannot set aside segments in",
+        directory.path(),
+    ))
 }
 
 /// Returns whether `name` is the name of a file that was set aside.
 pub(crate) fn is_aside(name: &str) -> bool {
-    name.strip_suffix(ASIDE).is_some_and(|name| name.ends_with('.'))
+    name.strip_suffix(ASIDE)
+        .is_some_and(|name| name.ends_with('.'))
 }
 
 /// Returns a name that is not in `names` for setting `name` aside. An interrupted attempt may have taken the usual name.

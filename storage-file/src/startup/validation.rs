@@ -37,10 +37,16 @@ pub(crate) fn validate(
     };
     let store = store_of(directory)?;
     match (config.confirmed, store) {
-        (RecoveryMode::Quarantine, _) if damage.kind == DamageKind::Lost => {
-            quarantine(directory, identity, config, &damage, store.unwrap_or_default())
+        (RecoveryMode::Quarantine, _) if damage.kind == DamageKind::Lost => quarantine(
+            directory,
+            identity,
+            config,
+            &damage,
+            store.unwrap_or_default(),
+        ),
+        (mode, Some(store)) if mode.truncates(store) => {
+            truncate(directory, identity, config, damage, store)
         }
-        (mode, Some(store)) if mode.truncates(store) => truncate(directory, identity, config, damage, store),
         _ => Err(ReadError::Damaged(damage).in_store(store).into()),
     }
 }
@@ -58,8 +64,10 @@ fn quarantine(
     create(directory, identity, true)?;
     let mut found = recover_or_create(directory, identity, config, None)?;
     let cause = damage.description();
-    let warning =
-        format!("store {rejected_store} was set aside, because {cause}; {} takes its place", found.store);
+    let warning = format!(
+        "store {rejected_store} was set aside, because {cause}; {} takes its place",
+        found.store
+    );
     found.recovery.warnings.push(warning);
     Ok(found)
 }
@@ -79,7 +87,8 @@ fn truncate(
         match recover_or_create(directory, identity, config, newest.as_ref()) {
             Ok(mut found) => {
                 let error = damage.to_error();
-                let warning = format!("UNSAFE: acknowledged data was cut off, as requested: {error}");
+                let warning =
+                    format!("UNSAFE: acknowledged data was cut off, as requested: {error}");
                 found.recovery.warnings.push(warning);
                 return Ok(found);
             }
@@ -114,16 +123,23 @@ fn recover_or_create(
     };
     copy_guard::check(directory, store, config.accepts_copies())?;
     // Simulation needs a deterministic I/O order.
-    let threads = if config.inline { 1 } else { recovery::threads() };
+    let threads = if config.inline {
+        1
+    } else {
+        recovery::threads()
+    };
     let recovery = recovery::recover(directory, store, threads, newest, &mut |_| ())?;
     if config.confirmed == RecoveryMode::Quarantine || config.confirmed.truncates(store) {
         // Recovery skips the checksums of small entries that are stored together, so the damage may be visible only to a reader.
-        recovery
-            .logs
-            .iter()
-            .try_for_each(|(_, log)| reader::read_all_entries(directory, &log.extents, |_| Ok(())))?;
+        recovery.logs.iter().try_for_each(|(_, log)| {
+            reader::read_all_entries(directory, &log.extents, |_| Ok(()))
+        })?;
     }
-    Ok(Validated { store, is_substitute, recovery })
+    Ok(Validated {
+        store,
+        is_substitute,
+        recovery,
+    })
 }
 
 /// Creates a new log. Returns its store ID, and whether it replaces a log that was set aside.
@@ -132,11 +148,15 @@ fn create(
     identity: &Identity,
     is_substitute: bool,
 ) -> Result<(StoreId, bool), StorageError> {
-    let names = directory.list().map_err(StorageError::io("cannot list", directory.path()))?;
+    let names = directory
+        .list()
+        .map_err(StorageError::io("cannot list", directory.path()))?;
     let is_substitute = is_substitute || names.iter().any(|name| set_aside::is_aside(name));
     remove_leftovers(directory, &recovery::list(directory)?)?;
-    let random =
-        directory.random().map_err(StorageError::io("cannot generate an id for", directory.path()))?;
+    let random = directory.random().map_err(StorageError::io(
+        "cannot generate an id for",
+        directory.path(),
+    ))?;
     let store = StoreId(random.max(1));
     writer::create_first(directory, store)?;
     identity::create(directory, identity, store, is_substitute)?;
@@ -145,13 +165,16 @@ fn create(
 
 /// Returns whether `directory` holds a log. Fails if `IDENTITY` is missing but other parts of a log exist.
 pub(crate) fn exists(directory: &dyn Folder) -> Result<bool, ReadError> {
-    let names = directory.list().map_err(StorageError::io("cannot list", directory.path()))?;
+    let names = directory
+        .list()
+        .map_err(StorageError::io("cannot list", directory.path()))?;
     if names.iter().any(|name| name == identity::FILE) {
         return Ok(true);
     }
     if let Some(snapshot_store) = snapshots::store_of(directory)? {
         let file = directory.path().join(identity::FILE);
-        let fault = format!("it is missing, though the snapshots of store {snapshot_store} are there");
+        let fault =
+            format!("it is missing, though the snapshots of store {snapshot_store} are there");
         return Err(DamagedLog::lost(file, 0, fault).into());
     }
     // `IDENTITY` is written last, so without it only an empty segment 1 from an interrupted creation may exist.
@@ -165,14 +188,20 @@ pub(crate) fn exists(directory: &dyn Folder) -> Result<bool, ReadError> {
 
 /// Returns whether segment 1 is longer than its header.
 fn holds_batches(directory: &dyn Folder) -> Result<bool, ReadError> {
-    let Some(segment) = Segment::open(directory, 1)? else { return Ok(false) };
+    let Some(segment) = Segment::open(directory, 1)? else {
+        return Ok(false);
+    };
     Ok(ReadBuffer::new(&segment, directory)?.file_bytes() > segment::HEADER_BYTES)
 }
 
 /// Removes temporary files and the spares (preallocated, unused segment files) with the given segment numbers.
 pub(super) fn remove_leftovers(directory: &dyn Folder, spares: &[u64]) -> Result<(), StorageError> {
     let remove = || {
-        for name in directory.list()?.into_iter().filter(|name| name.ends_with(UNFINISHED)) {
+        for name in directory
+            .list()?
+            .into_iter()
+            .filter(|name| name.ends_with(UNFINISHED))
+        {
             directory.remove(&name)?;
         }
         // Newest first, and each removal is durable before the next, so that a crash leaves no gap in the numbers.
@@ -182,5 +211,8 @@ pub(super) fn remove_leftovers(directory: &dyn Folder, spares: &[u64]) -> Result
         }
         Ok(())
     };
-    remove().map_err(StorageError::io("cannot remove unused files from", directory.path()))
+    remove().map_err(StorageError::io(
+        "cannot remove unused files from",
+        directory.path(),
+    ))
 }

@@ -35,7 +35,9 @@ impl Action {
     pub fn run(&self, program: &str) -> ExitCode {
         match self {
             Self::Examine(command) => command.run(program),
-            Self::Repair(repair) => self.run_with(|error| print_error(program, error, repair.is_json())),
+            Self::Repair(repair) => {
+                self.run_with(|error| print_error(program, error, repair.is_json()))
+            }
         }
     }
 
@@ -94,7 +96,10 @@ impl Command {
     /// cannot be examined. Shows a progress bar unless the output itself goes to the terminal. Error messages are prefixed with
     /// `program`.
     pub fn run(&self, program: &str) -> ExitCode {
-        let json = matches!(self, Self::Verify { json: true, .. } | Self::Inspect { json: true, .. });
+        let json = matches!(
+            self,
+            Self::Verify { json: true, .. } | Self::Inspect { json: true, .. }
+        );
         self.run_with(|error| print_error(program, error, json))
     }
 
@@ -102,9 +107,19 @@ impl Command {
     pub fn run_with(&self, report_error: impl FnOnce(&StartError)) -> ExitCode {
         let result = match self {
             Self::Verify { folder, copy, json } => verify(folder, *copy, *json),
-            Self::Inspect { folder, batches, records, group, json } => {
-                inspect(folder, GroupId(*group), *batches || *records, *records, *json)
-            }
+            Self::Inspect {
+                folder,
+                batches,
+                records,
+                group,
+                json,
+            } => inspect(
+                folder,
+                GroupId(*group),
+                *batches || *records,
+                *records,
+                *json,
+            ),
             Self::Export { folder, group } => export(folder, GroupId(*group)),
         };
         exit_code(result, report_error)
@@ -133,7 +148,11 @@ fn exit_code(result: Result<(), StartError>, report_error: impl FnOnce(&StartErr
 
 /// Opens the log in `directory`, or in its subdirectory `log`.
 fn open(directory: &Path) -> Result<Inspection, StorageError> {
-    Inspection::open(StoppedLog::locate(directory).as_deref().unwrap_or(directory))
+    Inspection::open(
+        StoppedLog::locate(directory)
+            .as_deref()
+            .unwrap_or(directory),
+    )
 }
 
 /// Exit code of a process killed by SIGPIPE, as most programs are when their output pipe is closed.
@@ -152,7 +171,8 @@ const fn is_rejection(error: &StartError) -> bool {
     use StorageError::{Corrupt, Foreign, Version};
     matches!(
         error,
-        StartError::Log { .. } | StartError::Storage(Corrupt { .. } | Foreign { .. } | Version { .. })
+        StartError::Log { .. }
+            | StartError::Storage(Corrupt { .. } | Foreign { .. } | Version { .. })
     )
 }
 
@@ -168,7 +188,11 @@ const ENTRIES_TEMPLATE: &str = "{bar:40} {pos} of {len} entries, {eta} left";
 
 /// Creates a progress bar for a command that prints lines. The bar is hidden if the lines go to the terminal.
 fn bar_beside_lines(len: u64, style: &str) -> ProgressBar {
-    if io::stdout().is_terminal() { ProgressBar::hidden() } else { bar(len, style) }
+    if io::stdout().is_terminal() {
+        ProgressBar::hidden()
+    } else {
+        bar(len, style)
+    }
 }
 
 /// Verifies the whole log, with a progress bar.
@@ -184,7 +208,13 @@ fn verify(directory: &Path, is_copy: bool, json: bool) -> Result<(), StartError>
     let verdict = verify_with_progress(&log)?;
     // Recovery does not verify each entry's own checksum, but reading the entries does.
     let groups = verdict.groups().map(|(group, ..)| group);
-    read_entries(&log, &verdict, groups, &bar(verdict.entries, ENTRIES_TEMPLATE), |_| Ok(()))?;
+    read_entries(
+        &log,
+        &verdict,
+        groups,
+        &bar(verdict.entries, ENTRIES_TEMPLATE),
+        |_| Ok(()),
+    )?;
     let printed = print(&report::verdict(&verdict, json));
     match verdict.copied {
         Some(error) if !is_copy => Err(error.into()),
@@ -213,16 +243,23 @@ fn inspect(
     })?;
     bar.finish_and_clear();
     // Verify the log, which also reports where and why a damaged log ends.
-    let exists = verify_with_progress(&log)?.groups().any(|(found, ..)| found == group);
+    let exists = verify_with_progress(&log)?
+        .groups()
+        .any(|(found, ..)| found == group);
     if exists { Ok(()) } else { Err(NO_GROUP.into()) }
 }
 
 fn export(directory: &Path, group: GroupId) -> Result<(), StartError> {
     let log = open(directory)?;
     let verdict = verify_with_progress(&log)?;
-    let (.., summary) = verdict.groups().find(|(found, ..)| *found == group).ok_or(NO_GROUP)?;
+    let (.., summary) = verdict
+        .groups()
+        .find(|(found, ..)| *found == group)
+        .ok_or(NO_GROUP)?;
     let bar = bar_beside_lines(entries_in(summary), ENTRIES_TEMPLATE);
-    read_entries(&log, &verdict, [group], &bar, |entry| print(&report::entry(entry)))
+    read_entries(&log, &verdict, [group], &bar, |entry| {
+        print(&report::entry(entry))
+    })
 }
 
 fn read_entries(

@@ -66,8 +66,9 @@ enum Outcome {
 
 impl Repair {
     pub(super) const fn is_json(&self) -> bool {
-        let (Self::AcceptMoved { json, .. } | Self::Quarantine { json, .. } | Self::Truncate { json, .. }) =
-            self;
+        let (Self::AcceptMoved { json, .. }
+        | Self::Quarantine { json, .. }
+        | Self::Truncate { json, .. }) = self;
         *json
     }
 
@@ -76,9 +77,11 @@ impl Repair {
         let outcome = match self {
             Self::AcceptMoved { directory, .. } => accept_moved(&locate(directory)?)?,
             Self::Quarantine { directory, .. } => quarantine(&locate(directory)?)?,
-            Self::Truncate { directory, accept_loss_of, .. } => {
-                truncate(&locate(directory)?, accept_loss_of.as_deref())?
-            }
+            Self::Truncate {
+                directory,
+                accept_loss_of,
+                ..
+            } => truncate(&locate(directory)?, accept_loss_of.as_deref())?,
         };
         let (is_changed, text) = match outcome {
             Outcome::Changed(text) => (true, text),
@@ -101,9 +104,12 @@ fn locate(path: &Path) -> Result<PathBuf, StorageError> {
         .find_map(|name| fs::metadata(path.join(name)).ok())
         .map(|file| file.uid());
     if let Some(user) = user.filter(|user| *user != rustix::process::geteuid().as_raw()) {
-        let problem =
-            format!("its files belong to user {user}; run this command as that user: sudo -u '#{user}' ...");
-        return Err(StorageError::io("cannot change", path)(io::Error::other(problem)));
+        let problem = format!(
+            "its files belong to user {user}; run this command as that user: sudo -u '#{user}' ..."
+        );
+        return Err(StorageError::io("cannot change", path)(io::Error::other(
+            problem,
+        )));
     }
     Ok(path)
 }
@@ -113,11 +119,15 @@ fn accept_moved(path: &Path) -> Result<Outcome, StorageError> {
     let directory = &*log.resources.directory;
     validation::exists(directory)?;
     let owner = identity::owner(directory)?;
-    let name = format!("node {} of cluster {}", owner.node, owner.cluster.escape_debug());
+    let name = format!(
+        "node {} of cluster {}",
+        owner.node,
+        owner.cluster.escape_debug()
+    );
     match copy_guard::check(directory, owner.store, false) {
-        Ok(()) => {
-            Ok(Outcome::Unchanged(format!("Nothing was done: the log of {name} was not copied or moved.")))
-        }
+        Ok(()) => Ok(Outcome::Unchanged(format!(
+            "Nothing was done: the log of {name} was not copied or moved."
+        ))),
         Err(StorageError::Foreign { .. }) => {
             copy_guard::renew(directory, owner.store)?;
             Ok(Outcome::Changed(format!(
@@ -157,7 +167,9 @@ const INTACT: &str =
 fn quarantine(path: &Path) -> Result<Outcome, StorageError> {
     let log = FileLog::open(path)?;
     let directory = &*log.resources.directory;
-    let names = directory.list().map_err(StorageError::io("cannot list", path))?;
+    let names = directory
+        .list()
+        .map_err(StorageError::io("cannot list", path))?;
     if names.iter().any(|name| set_aside::is_aside(name))
         && matches!(validation::exists(directory), Ok(false))
     {
@@ -165,8 +177,13 @@ fn quarantine(path: &Path) -> Result<Outcome, StorageError> {
             "Nothing was done: the log is set aside already. Start the node.".to_owned(),
         ));
     }
-    let Some(damage) = damage(directory)? else { return Ok(Outcome::Unchanged(INTACT.to_owned())) };
-    set_aside::for_next_start(directory, validation::store_of(directory)?.unwrap_or_default())?;
+    let Some(damage) = damage(directory)? else {
+        return Ok(Outcome::Unchanged(INTACT.to_owned()));
+    };
+    set_aside::for_next_start(
+        directory,
+        validation::store_of(directory)?.unwrap_or_default(),
+    )?;
     Ok(Outcome::Changed(format!(
         "{}.\n\
          Done: the files of the log were renamed to *.aside. Start the node as usual, with the addresses of all current members.\n\
@@ -180,9 +197,16 @@ fn quarantine(path: &Path) -> Result<Outcome, StorageError> {
 fn truncate(path: &Path, accepted: Option<&str>) -> Result<Outcome, StartError> {
     let log = FileLog::open(path)?;
     let directory = log.resources.directory.clone();
-    let Some(damage) = damage(&*directory)? else { return Ok(Outcome::Unchanged(INTACT.to_owned())) };
-    let identity::Owner { store, node, cluster, engine, .. } =
-        identity::owner(&*directory).map_err(StorageError::from)?;
+    let Some(damage) = damage(&*directory)? else {
+        return Ok(Outcome::Unchanged(INTACT.to_owned()));
+    };
+    let identity::Owner {
+        store,
+        node,
+        cluster,
+        engine,
+        ..
+    } = identity::owner(&*directory).map_err(StorageError::from)?;
     let node = NodeId(node);
     let damage = damage.description();
     let Some(accepted) = accepted else {
@@ -194,16 +218,26 @@ fn truncate(path: &Path, accepted: Option<&str>) -> Result<Outcome, StartError> 
         )));
     };
     if u128::from_str_radix(accepted.trim(), 16).map(StoreId) != Ok(store) {
-        let problem = format!("what may be lost was not accepted for its disk, which is store {store}");
+        let problem =
+            format!("what may be lost was not accepted for its disk, which is store {store}");
         return Err(StartError::Log { node, problem });
     }
     let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;
     // The name of an engine is static, and the process ends after this command.
     let engine = EngineName(engine.leak());
-    let identity = Identity { cluster, node, engine, store, incarnation: Incarnation::default() };
+    let identity = Identity {
+        cluster,
+        node,
+        engine,
+        store,
+        incarnation: Incarnation::default(),
+    };
     drop(log);
     let config = FileLogConfig::default().confirmed(RecoveryMode::UnsafeTruncate(store));
-    let last = FileLog::open_with_config(path, config)?.attach_logs(&identity, true)?.outline.last();
+    let last = FileLog::open_with_config(path, config)?
+        .attach_logs(&identity, true)?
+        .outline
+        .last();
     Ok(Outcome::Changed(format!(
         "{damage}.\n\
          Done: acknowledged data was cut off, and the log ends at entry {last}. The removed data is in the *.aside files.\n\

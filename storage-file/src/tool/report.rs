@@ -34,7 +34,11 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
     }
     let mut text = format!(
         "{}clean: store {store}, {} segments, {} entries up to {}, compacted up to {}",
-        if found.copied.is_some() { "a copy, from which no node would start; its content is " } else { "" },
+        if found.copied.is_some() {
+            "a copy, from which no node would start; its content is "
+        } else {
+            ""
+        },
         found.segments,
         entries_in(summary),
         summary.last(),
@@ -57,7 +61,13 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
 }
 
 pub(crate) fn segment(segment: &SegmentSummary, json: bool) -> String {
-    let SegmentSummary { number, file_bytes, first_batch, prev_end, oldest_needed } = segment;
+    let SegmentSummary {
+        number,
+        file_bytes,
+        first_batch,
+        prev_end,
+        oldest_needed,
+    } = segment;
     if json {
         return json!({
             "segment": number, "file_bytes": file_bytes, "first_batch": first_batch, "prev_end": prev_end,
@@ -71,12 +81,20 @@ pub(crate) fn segment(segment: &SegmentSummary, json: bool) -> String {
 }
 
 pub(crate) fn batch(batch: &BatchSummary, json: bool) -> String {
-    let BatchSummary { number, offset, bytes, ops } = batch;
+    let BatchSummary {
+        number,
+        offset,
+        bytes,
+        ops,
+    } = batch;
     if json {
         return json!({ "batch": number, "offset": offset, "bytes": bytes, "records": ops.len() })
             .to_string();
     }
-    format!("  batch {number} at byte {offset}: {bytes} bytes, {} records", ops.len())
+    format!(
+        "  batch {number} at byte {offset}: {bytes} bytes, {} records",
+        ops.len()
+    )
 }
 
 pub(crate) fn unreadable(error: &StorageError, json: bool) -> String {
@@ -100,8 +118,14 @@ pub(crate) fn record(op: &Op, json: bool) -> String {
         }
         Op::HardState(bytes) => ("hard state", None, hex(bytes)),
         Op::TruncateFrom(from) => ("truncate from", Some(from.0), String::new()),
-        Op::Compact { upto, generation } => ("compact", Some(upto.0), format!("generation {generation}")),
-        Op::SnapshotMark(mark) => ("snapshot", Some(mark.index.0), format!("generation {}", mark.generation)),
+        Op::Compact { upto, generation } => {
+            ("compact", Some(upto.0), format!("generation {generation}"))
+        }
+        Op::SnapshotMark(mark) => (
+            "snapshot",
+            Some(mark.index.0),
+            format!("generation {}", mark.generation),
+        ),
         Op::Watermark(index) => ("watermark", Some(index.0), String::new()),
     };
     if json {
@@ -129,5 +153,7 @@ pub(crate) fn entry(entry: &Entry) -> String {
 fn hex(bytes: &[u8]) -> String {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    digits.map(|digit| char::from(DIGITS[usize::from(digit)])).collect()
+    digits
+        .map(|digit| char::from(DIGITS[usize::from(digit)]))
+        .collect()
 }

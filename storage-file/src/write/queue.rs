@@ -59,7 +59,11 @@ impl Queue {
     /// Encodes `batch` at the end of the queue, with checksums for a segment with `seed`.
     pub(crate) fn push(&self, seq: WriteSeq, log_op: Option<LogOp>, batch: &Batch, seed: Seed) {
         let mut state = lock(&self.state);
-        if state.groups.back().is_none_or(|last| last.bytes().len() >= GROUP_BYTES) {
+        if state
+            .groups
+            .back()
+            .is_none_or(|last| last.bytes().len() >= GROUP_BYTES)
+        {
             let empty = state.free_groups.pop().unwrap_or_default();
             state.groups.push_back(empty);
         }
@@ -79,7 +83,9 @@ impl Queue {
     /// written batches.
     pub(crate) fn wake_for_deadline(&self) {
         let mut state = lock(&self.state);
-        if !std::mem::replace(&mut state.needs_deadline, true) && state.writer == WriterState::Sleeping {
+        if !std::mem::replace(&mut state.needs_deadline, true)
+            && state.writer == WriterState::Sleeping
+        {
             drop(state);
             self.condvar.notify_one();
         }
@@ -109,7 +115,9 @@ impl Queue {
                 state.free_groups.push(done);
             }
         }
-        let Some(next) = state.groups.pop_front() else { return false };
+        let Some(next) = state.groups.pop_front() else {
+            return false;
+        };
         *group = next;
         true
     }
@@ -128,8 +136,11 @@ impl Queue {
             if std::mem::take(&mut state.needs_deadline) && until.is_none() {
                 return WakeReason::Deadline;
             }
-            state.writer =
-                if until.is_some() { WriterState::SleepingUntilDeadline } else { WriterState::Sleeping };
+            state.writer = if until.is_some() {
+                WriterState::SleepingUntilDeadline
+            } else {
+                WriterState::Sleeping
+            };
             state = match until.map(|until| until.saturating_duration_since(Instant::now())) {
                 Some(Duration::ZERO) => {
                     state.writer = WriterState::Awake;

@@ -24,7 +24,11 @@ pub(crate) struct Recycled {
 impl Recycled {
     /// Creates an empty pool for files of `segment_bytes` bytes in `directory`.
     pub(crate) fn new(directory: Arc<dyn Folder>, segment_bytes: u64) -> Self {
-        Self { directory, segment_bytes, names: Mutex::default() }
+        Self {
+            directory,
+            segment_bytes,
+            names: Mutex::default(),
+        }
     }
 
     /// Removes the segment `seq` durably. The file is recycled if it has the configured size, no reader uses it (`unused_file` is `Some`), and
@@ -37,7 +41,8 @@ impl Recycled {
     ) -> io::Result<()> {
         let name = segment::file_name(seq);
         let fits = |file: &dyn File| file.size().is_ok_and(|size| size == self.segment_bytes);
-        let is_recycled = (lock(&self.names).len() as u64) < pool_files_max && unused_file.is_some_and(fits);
+        let is_recycled =
+            (lock(&self.names).len() as u64) < pool_files_max && unused_file.is_some_and(fits);
         let recycled_name = format!("{seq:016x}.recycled{UNFINISHED}");
         let removed = if is_recycled {
             self.directory.rename(&name, &recycled_name)
@@ -62,7 +67,9 @@ impl Recycled {
 
     /// Renames the newest recycled file to `to`. Returns `false` if the pool is empty. After an error the file stays in the pool.
     pub(crate) fn take(&self, to: &str) -> io::Result<bool> {
-        let Some(name) = lock(&self.names).pop_back() else { return Ok(false) };
+        let Some(name) = lock(&self.names).pop_back() else {
+            return Ok(false);
+        };
         let renamed = self.directory.rename(&name, to);
         if renamed.is_err() {
             lock(&self.names).push_back(name);
@@ -72,7 +79,9 @@ impl Recycled {
 
     /// Deletes the oldest recycled file durably, to free its space. Returns `false` if the pool is empty.
     pub(crate) fn delete_recycled(&self) -> io::Result<bool> {
-        let Some(name) = lock(&self.names).pop_front() else { return Ok(false) };
+        let Some(name) = lock(&self.names).pop_front() else {
+            return Ok(false);
+        };
         let removed = self.directory.remove(&name);
         if removed.is_err() {
             lock(&self.names).push_front(name);
@@ -83,11 +92,15 @@ impl Recycled {
     /// Runs `attempt`. While it fails on a full disk, deletes one recycled file and retries.
     ///
     /// Must not wrap a sync: after a failed sync the state of the disk is unknown, and a successful retry proves nothing.
-    pub(crate) fn retry_when_full<T>(&self, mut attempt: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    pub(crate) fn retry_when_full<T>(
+        &self,
+        mut attempt: impl FnMut() -> io::Result<T>,
+    ) -> io::Result<T> {
         loop {
             match attempt() {
                 Err(error)
-                    if is_full(&error) && self.delete_recycled().is_ok_and(|is_deleted| is_deleted) => {}
+                    if is_full(&error)
+                        && self.delete_recycled().is_ok_and(|is_deleted| is_deleted) => {}
                 done => return done,
             }
         }

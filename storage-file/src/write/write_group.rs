@@ -59,12 +59,26 @@ impl WriteGroup {
                 let at = self.bytes.len();
                 let (encoded_ops, following) = ops.split_at(body.push(ops, seed, &mut self.bytes));
                 let (offset, bytes) = (at - start - HEADER_BYTES, self.bytes.len() - at);
-                parts::push(&mut self.parts, first_part, encoded_ops, offset as u64, bytes);
+                parts::push(
+                    &mut self.parts,
+                    first_part,
+                    encoded_ops,
+                    offset as u64,
+                    bytes,
+                );
                 ops = following;
             }
         }
         let (end, end_of_parts) = (self.bytes.len(), self.parts.len());
-        self.batches.push(EncodedBatch { seq, start, end, first_part, end_of_parts, seed, body });
+        self.batches.push(EncodedBatch {
+            seq,
+            start,
+            end,
+            first_part,
+            end_of_parts,
+            seed,
+            body,
+        });
     }
 
     /// Writes the header of the batch `number` once its position is known. Returns the header's checksum.

@@ -48,7 +48,10 @@ impl WriterThread {
             queue: queue.clone(),
             shared: shared.clone(),
         };
-        Self { cell: Arc::new(cell), thread: None }
+        Self {
+            cell: Arc::new(cell),
+            thread: None,
+        }
     }
 
     /// Spawns the thread that writes every queued batch.
@@ -67,7 +70,9 @@ impl WriterThread {
             cell.run_loop();
             drop(fail_on_exit);
         };
-        let started = thread::Builder::new().name("quorate-log".to_owned()).spawn(run);
+        let started = thread::Builder::new()
+            .name("quorate-log".to_owned())
+            .spawn(run);
         this.thread = Some(started.map_err(StorageError::io("cannot start a thread for", path))?);
         Ok(this)
     }
@@ -119,7 +124,10 @@ impl Drop for WriterThread {
 impl WriterCell {
     /// Runs `work` with the writer locked. Returns `None` if `work` fails or the log has failed earlier. Nothing is written after a
     /// failure.
-    fn with_writer<T>(&self, work: impl FnOnce(&Self, &mut Writer) -> Result<T, StorageError>) -> Option<T> {
+    fn with_writer<T>(
+        &self,
+        work: impl FnOnce(&Self, &mut Writer) -> Result<T, StorageError>,
+    ) -> Option<T> {
         let mut writer = lock(&self.writer);
         if self.shared.is_failed() {
             return None;
@@ -185,11 +193,17 @@ impl WriterCell {
 /// Returns how long the writer thread may wait for batches before idle work is due.
 fn idle_timeout(writer: &mut Writer) -> Option<Duration> {
     let waits_for_space = writer.is_full() || !writer.group().is_done();
-    let unmarked = writer.unmarked_for().map(|unmarked| IDLE_AFTER.saturating_sub(unmarked));
+    let unmarked = writer
+        .unmarked_for()
+        .map(|unmarked| IDLE_AFTER.saturating_sub(unmarked));
     unmarked
         .or_else(|| waits_for_space.then_some(FULL_DISK_RETRY_INTERVAL))
         // A write on a caller's thread does not interrupt a wait with a timeout, and needs its end marker in time.
-        .or_else(|| writer.startup_remaining().map(|remaining| remaining.min(IDLE_AFTER)))
+        .or_else(|| {
+            writer
+                .startup_remaining()
+                .map(|remaining| remaining.min(IDLE_AFTER))
+        })
 }
 
 /// Retries writes on a full disk, ends the startup phase, and writes the idle end marker when due.
@@ -199,7 +213,10 @@ fn do_idle_work(writer: &mut Writer) -> Result<(), StorageError> {
     }
     writer.end_startup_if_due();
     writer.retry_pending_write()?;
-    if writer.unmarked_for().is_some_and(|unmarked| unmarked >= IDLE_AFTER) {
+    if writer
+        .unmarked_for()
+        .is_some_and(|unmarked| unmarked >= IDLE_AFTER)
+    {
         writer.write_end_marker(EndMarker::Idle)?;
     }
     Ok(())

@@ -40,14 +40,21 @@ impl Gate {
         let mut state = self.state.lock().unwrap();
         state.blocked_threads += 1;
         self.changed.notify_all();
-        state = self.changed.wait_while(state, |state| state.is_closed).unwrap();
+        state = self
+            .changed
+            .wait_while(state, |state| state.is_closed)
+            .unwrap();
         state.blocked_threads -= 1;
     }
 
     /// Blocks until a thread is waiting at the gate.
     fn wait_for_blocked_thread(&self) {
         let state = self.state.lock().unwrap();
-        drop(self.changed.wait_while(state, |state| state.blocked_threads == 0).unwrap());
+        drop(
+            self.changed
+                .wait_while(state, |state| state.blocked_threads == 0)
+                .unwrap(),
+        );
     }
 }
 
@@ -72,7 +79,10 @@ impl Gates {
 /// Opens a threaded log, and waits until the next segment is preallocated and the previous segment is sealed (its end is
 /// marked), so that only the writer thread syncs.
 fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
-    let gates = Gates { syncs: gate.clone(), reads: Gate::default() };
+    let gates = Gates {
+        syncs: gate.clone(),
+        reads: Gate::default(),
+    };
     let directory = gates.wrap(disk);
     let config = threaded_config().segment_bytes(2 << 20);
     let (log, _) = open_in(directory, config).unwrap();
@@ -94,8 +104,14 @@ fn read_and_submit_do_not_wait_for_sync() {
     let (sender, read) = channel();
     let reader = log.reader();
     std::thread::spawn(move || sender.send(block_on(reader.read(Index(1)..Index(4), usize::MAX))));
-    let found = read.recv_timeout(Duration::from_secs(60)).expect("the reader does not wait for the sync");
-    assert_eq!(found.unwrap(), [entry(1, 1, 50)], "the reader sees only durable entries");
+    let found = read
+        .recv_timeout(Duration::from_secs(60))
+        .expect("the reader does not wait for the sync");
+    assert_eq!(
+        found.unwrap(),
+        [entry(1, 1, 50)],
+        "the reader sees only durable entries"
+    );
     assert!(poll(&mut log).is_pending());
     gate.open();
     while durable(&mut log).unwrap() < WriteSeq(3) {}
@@ -111,7 +127,8 @@ fn batches_queued_during_sync_share_next_sync() {
         log.submit(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
         gate.wait_for_blocked_thread();
         let before = disk.counts();
-        (2..2 + writers).for_each(|seq| log.submit(WriteSeq(seq), put([entry(seq, 1, 50)])).unwrap());
+        (2..2 + writers)
+            .for_each(|seq| log.submit(WriteSeq(seq), put([entry(seq, 1, 50)])).unwrap());
         gate.open();
         let mut notifications = 0;
         while durable(&mut log).unwrap() < WriteSeq(1 + writers) {
@@ -120,7 +137,10 @@ fn batches_queued_during_sync_share_next_sync() {
         let after = disk.counts();
         // One sync for the first batch, and one for all others. An idle log may also write an end marker, without a sync.
         assert_eq!(after.syncs - before.syncs, 2, "{writers} writers");
-        assert!((1..=2).contains(&(after.writes - before.writes)), "{writers} writers");
+        assert!(
+            (1..=2).contains(&(after.writes - before.writes)),
+            "{writers} writers"
+        );
         assert!(notifications <= 1, "{notifications}");
     }
 }
@@ -136,7 +156,9 @@ fn stalled_reader_gets_original_entries_despite_recycling() {
         gates.reads.close();
         let (reader, (sender, read)) = (log.reader(), channel());
         std::thread::spawn(move || {
-            sender.send(block_on(reader.read(Index(first_index)..Index(first_index + 9), usize::MAX)))
+            sender.send(block_on(
+                reader.read(Index(first_index)..Index(first_index + 9), usize::MAX),
+            ))
         });
         gates.reads.wait_for_blocked_thread();
         for index in 41..=200 {
@@ -146,7 +168,12 @@ fn stalled_reader_gets_original_entries_despite_recycling() {
         // Segments are removed in the background.
         eventually_blocking("segments are removed", || segments(&disk).len() < 12);
         gates.reads.open();
-        let expected: Vec<_> = (first_index..first_index + 9).map(|index| entry(index, 1, 500)).collect();
-        assert_eq!(read.recv_timeout(Duration::from_secs(60)).unwrap().unwrap(), expected);
+        let expected: Vec<_> = (first_index..first_index + 9)
+            .map(|index| entry(index, 1, 500))
+            .collect();
+        assert_eq!(
+            read.recv_timeout(Duration::from_secs(60)).unwrap().unwrap(),
+            expected
+        );
     }
 }

@@ -18,11 +18,17 @@ impl Btrfs {
     fn mount() -> Option<Self> {
         let dir = tempfile::tempdir().unwrap();
         let image = dir.path().join("image");
-        std::fs::File::create(&image).unwrap().set_len(256 << 20).unwrap();
+        std::fs::File::create(&image)
+            .unwrap()
+            .set_len(256 << 20)
+            .unwrap();
         let volume = Self(dir);
         create_dir(volume.path()).unwrap();
         let is_made = run("mkfs.btrfs", &["--quiet", &text(&image)])
-            && run("mount", &["-o", "loop", &text(&image), &text(&volume.path())]);
+            && run(
+                "mount",
+                &["-o", "loop", &text(&image), &text(&volume.path())],
+            );
         is_made.then_some(volume)
     }
 
@@ -42,7 +48,10 @@ fn text(path: &Path) -> String {
 }
 
 fn run(program: &str, arguments: &[&str]) -> bool {
-    Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success())
+    Command::new(program)
+        .args(arguments)
+        .output()
+        .is_ok_and(|output| output.status.success())
 }
 
 #[test]
@@ -51,16 +60,29 @@ fn btrfs_rollback_is_rejected() {
         eprintln!("skipped: no btrfs can be mounted here");
         return;
     };
-    let [live, snapshot, replaced] = ["live", "snapshot", "replaced"].map(|name| btrfs.path().join(name));
+    let [live, snapshot, replaced] =
+        ["live", "snapshot", "replaced"].map(|name| btrfs.path().join(name));
     assert!(run("btrfs", &["subvolume", "create", &text(&live)]));
     let log = live.join("log");
     open_and_append(&log, RecoveryMode::Strict).unwrap();
-    assert!(run("btrfs", &["subvolume", "snapshot", &text(&live), &text(&snapshot)]));
+    assert!(run(
+        "btrfs",
+        &["subvolume", "snapshot", &text(&live), &text(&snapshot)]
+    ));
     open_and_append(&log, RecoveryMode::Strict).unwrap();
 
     // Roll back: replace the subvolume with its snapshot, which lacks the second entry.
     rename(&live, replaced).unwrap();
     rename(snapshot, live).unwrap();
     let refused = open_and_append(&log, RecoveryMode::Strict).unwrap_err();
-    assert!(matches!(refused, StorageError::Foreign { field: "volume", .. }), "{refused}");
+    assert!(
+        matches!(
+            refused,
+            StorageError::Foreign {
+                field: "volume",
+                ..
+            }
+        ),
+        "{refused}"
+    );
 }

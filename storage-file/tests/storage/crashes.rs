@@ -48,14 +48,19 @@ pub(crate) fn run_incarnation_with(
         // Sometimes submit a write group that spans several segments.
         let batches_max = if prng.below(4) == 0 { 40 } else { 4 };
         for _ in 0..=prng.below(batches_max) {
-            let Some(batch) = batches.get(next) else { break };
+            let Some(batch) = batches.get(next) else {
+                break;
+            };
             next += 1;
             if log.submit(WriteSeq(next as u64), batch.clone()).is_err() {
                 return;
             }
         }
         let polled = poll(&mut log);
-        observed.recycled |= disk.names(DIRECTORY).iter().any(|name| name.ends_with(".recycled.new"));
+        observed.recycled |= disk
+            .names(DIRECTORY)
+            .iter()
+            .any(|name| name.ends_with(".recycled.new"));
         match polled {
             Poll::Ready(Ok(seq)) => observed.acked = seq.0 as usize,
             Poll::Ready(Err(_)) => return,
@@ -80,7 +85,12 @@ fn power_loss_at_any_operation_keeps_acknowledged_prefix() {
             power_fails_in(&disk, 1 + prng.below(30));
             run_incarnation(&disk, &batches, &mut observed, &mut prng);
             disk.crash();
-            assert_holds(&disk, &batches, observed.acked, format_args!("{seed} {power_off_at}"));
+            assert_holds(
+                &disk,
+                &batches,
+                observed.acked,
+                format_args!("{seed} {power_off_at}"),
+            );
             if finished {
                 break;
             }
@@ -108,9 +118,15 @@ fn state_recovered_after_kill_survives_power_loss() {
             disk.crash();
             drop(log);
             let opened = open(&disk, inline_config());
-            let (log, recovered) = opened.unwrap_or_else(|error| panic!("{seed} {killed_at}: {error}"));
+            let (log, recovered) =
+                opened.unwrap_or_else(|error| panic!("{seed} {killed_at}: {error}"));
             assert_eq!(recovered.store, store);
-            let found = check(&log, &recovered, &batches[..recovered_batches], recovered_batches);
+            let found = check(
+                &log,
+                &recovered,
+                &batches[..recovered_batches],
+                recovered_batches,
+            );
             assert!(found.is_ok(), "{seed} {killed_at}: {found:?}");
             if finished {
                 break;

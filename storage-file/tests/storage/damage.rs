@@ -20,8 +20,13 @@ fn written_log() -> (SimulatedDisk, Vec<Batch>) {
 }
 
 fn files(disk: &SimulatedDisk) -> BTreeMap<PathBuf, Vec<u8>> {
-    let paths = disk.names(DIRECTORY).into_iter().map(|name| Path::new(DIRECTORY).join(name));
-    paths.map(|path| (path.clone(), disk.bytes(path).unwrap())).collect()
+    let paths = disk
+        .names(DIRECTORY)
+        .into_iter()
+        .map(|name| Path::new(DIRECTORY).join(name));
+    paths
+        .map(|path| (path.clone(), disk.bytes(path).unwrap()))
+        .collect()
 }
 
 /// Outcome of opening a damaged log.
@@ -47,10 +52,17 @@ fn open_copy(copy: &SimulatedDisk, batches: &[Batch]) -> Outcome {
     let before = files(copy);
     match open(copy, inline_config()) {
         Ok((log, recovered)) => {
-            assert_eq!(check(&log, &recovered, batches, batches.len()), Ok(batches.len()));
+            assert_eq!(
+                check(&log, &recovered, batches, batches.len()),
+                Ok(batches.len())
+            );
             Outcome::Everything
         }
-        Err(StorageError::Corrupt { file, offset, problem }) => {
+        Err(StorageError::Corrupt {
+            file,
+            offset,
+            problem,
+        }) => {
             assert!(!problem.is_empty());
             assert!(files(copy) == before, "a refused log is not changed");
             Outcome::Refused { file, offset }
@@ -114,11 +126,15 @@ fn missing_or_swapped_file_is_rejected() {
     // The last file is a spare: a preallocated segment without data. `PLACE` only detects copies. Neither file is required.
     let spare = segments.last();
     let is_required = |path: &&PathBuf| {
-        Some(*path) != spare && !path.ends_with("PLACE") && path.extension().is_none_or(|it| it != "new")
+        Some(*path) != spare
+            && !path.ends_with("PLACE")
+            && path.extension().is_none_or(|it| it != "new")
     };
     for path in files.keys().filter(is_required) {
         let copy = disk.fork(2);
-        copy.folder(DIRECTORY).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
+        copy.folder(DIRECTORY)
+            .remove(path.file_name().unwrap().to_str().unwrap())
+            .unwrap();
         match open_copy(&copy, &batches) {
             Outcome::Refused { file, .. } => assert_eq!(file, *path),
             Outcome::Everything => panic!("{}", path.display()),
@@ -128,7 +144,10 @@ fn missing_or_swapped_file_is_rejected() {
         let copy = disk.fork(3);
         copy.damage(&pair[0], |bytes| bytes.clone_from(&files[&pair[1]]));
         copy.damage(&pair[1], |bytes| bytes.clone_from(&files[&pair[0]]));
-        assert!(matches!(open_copy(&copy, &batches), Outcome::Refused { .. }));
+        assert!(matches!(
+            open_copy(&copy, &batches),
+            Outcome::Refused { .. }
+        ));
     }
 }
 
@@ -136,14 +155,21 @@ fn missing_or_swapped_file_is_rejected() {
 fn damage_error_names_affected_entries() {
     let (disk, mut log) = new_log(12, inline_config());
     for first in [1, 4, 7] {
-        write(&mut log, first, put((first..first + 3).map(|index| entry(index, 1, 40))));
+        write(
+            &mut log,
+            first,
+            put((first..first + 3).map(|index| entry(index, 1, 40))),
+        );
     }
     drop(log);
     let path = segment(2);
     // Damage the body of entry 5, so that its neighbours can still be identified.
     let bytes = disk.bytes(&path).unwrap();
     let body = entry(5, 1, 40).body;
-    let at = bytes.windows(body.len()).position(|window| window == &body[..]).unwrap();
+    let at = bytes
+        .windows(body.len())
+        .position(|window| window == &body[..])
+        .unwrap();
     disk.damage(&path, |bytes| bytes[at] ^= 1);
     let error = open(&disk, inline_config()).unwrap_err().to_string();
     assert!(error.contains("held at least entries 4 to 6"), "{error}");
@@ -176,7 +202,14 @@ fn read_of_entry_damaged_after_open_fails() {
 #[test]
 fn last_write_damaged_is_rejected_only_after_end_marker() {
     for marked in [false, true] {
-        let (disk, mut log) = new_log(14, if marked { threaded_config() } else { inline_config() });
+        let (disk, mut log) = new_log(
+            14,
+            if marked {
+                threaded_config()
+            } else {
+                inline_config()
+            },
+        );
         write_entries(&mut log, 1..=1, 40);
         let path = segment(2);
         if marked {
@@ -197,7 +230,11 @@ fn last_write_damaged_is_rejected_only_after_end_marker() {
             Err(StorageError::Corrupt { .. }) => assert!(marked),
             Ok((_, recovered)) => {
                 assert!(!marked);
-                assert!(recovered.notes[0].contains("was never acknowledged"), "{:?}", recovered.notes);
+                assert!(
+                    recovered.notes[0].contains("was never acknowledged"),
+                    "{:?}",
+                    recovered.notes
+                );
             }
             Err(error) => panic!("{error}"),
         }

@@ -31,7 +31,10 @@ fn threaded_log_recovers_all_batches_after_crash() {
     disk.crash();
     drop(log);
     let (log, recovered) = open(&disk, threaded_config()).unwrap();
-    assert_eq!(check(&log, &recovered, &batches, batches.len()), Ok(batches.len()));
+    assert_eq!(
+        check(&log, &recovered, &batches, batches.len()),
+        Ok(batches.len())
+    );
     assert_eq!(read_all(&log).unwrap(), entries);
 }
 
@@ -43,12 +46,16 @@ fn group_commit_of_any_size_costs_one_write_and_one_sync() {
         let before = disk.counts();
         let seq = |number: u64| WriteSeq(group as u64 * 100 + number);
         for number in 0..size {
-            log.submit(seq(number), put([entry(number + 1, 1, 30)])).unwrap();
+            log.submit(seq(number), put([entry(number + 1, 1, 30)]))
+                .unwrap();
         }
         assert_eq!(disk.counts(), before, "submit does not touch the disk");
         assert_eq!(durable(&mut log).unwrap(), seq(size - 1));
         let after = disk.counts();
-        assert_eq!((after.writes - before.writes, after.syncs - before.syncs), (1, 1));
+        assert_eq!(
+            (after.writes - before.writes, after.syncs - before.syncs),
+            (1, 1)
+        );
         assert_eq!(after.folder_syncs, before.folder_syncs);
     }
 }
@@ -64,7 +71,8 @@ fn large_backlog_is_written_in_bounded_writes() {
     }
     let before = disk.counts();
     for seq in 3..=9 {
-        log.submit(WriteSeq(seq), put([entry(seq, 1, 3 << 20)])).unwrap();
+        log.submit(WriteSeq(seq), put([entry(seq, 1, 3 << 20)]))
+            .unwrap();
     }
     assert_eq!(durable(&mut log).unwrap(), WriteSeq(9));
     let after = disk.counts();
@@ -108,11 +116,27 @@ fn survives_a_crash(faults: Faults, seed: u64) -> bool {
 #[test]
 fn skipped_syncs_are_detected_by_crash_test() {
     let no_faults = Faults::default();
-    let no_syncs = Faults { skip_syncs: true, ..no_faults };
-    let no_folder_syncs = Faults { skip_folder_syncs: true, ..no_faults };
+    let no_syncs = Faults {
+        skip_syncs: true,
+        ..no_faults
+    };
+    let no_folder_syncs = Faults {
+        skip_folder_syncs: true,
+        ..no_faults
+    };
     assert!((0..50).all(|seed| survives_a_crash(no_faults, seed)));
-    assert!((0..50).filter(|seed| !survives_a_crash(no_syncs, *seed)).count() > 25);
-    assert!((0..50).filter(|seed| !survives_a_crash(no_folder_syncs, *seed)).count() > 10);
+    assert!(
+        (0..50)
+            .filter(|seed| !survives_a_crash(no_syncs, *seed))
+            .count()
+            > 25
+    );
+    assert!(
+        (0..50)
+            .filter(|seed| !survives_a_crash(no_folder_syncs, *seed))
+            .count()
+            > 10
+    );
 }
 
 #[test]
@@ -120,24 +144,41 @@ fn skipped_syncs_are_detected_by_crash_test() {
 fn failed_write_or_sync_is_reported_once_and_poisons_log() {
     let batches = batches(6, 40);
     let mut poisoned = 0;
-    for (error, crashes) in
-        [(ErrorKind::Other, true), (ErrorKind::StorageFull, true), (ErrorKind::Other, false)]
-    {
+    for (error, crashes) in [
+        (ErrorKind::Other, true),
+        (ErrorKind::StorageFull, true),
+        (ErrorKind::Other, false),
+    ] {
         for after in 1.. {
             let (disk, mut log) = new_log(after, inline_config());
             let number = disk.counts().operations + after;
-            disk.set_faults(Faults { fail_at: Some((number, error)), ..Faults::default() });
+            disk.set_faults(Faults {
+                fail_at: Some((number, error)),
+                ..Faults::default()
+            });
             let (acked, failure) = write_each(&mut log, 1, &batches);
             if disk.counts().operations < number {
                 break;
             }
             if let Some(failure) = failure {
                 poisoned += 1;
-                assert_eq!(matches!(failure, StorageError::Full { .. }), error == ErrorKind::StorageFull);
-                assert!(matches!(poll(&mut log), Poll::Ready(Err(StorageError::Poisoned))));
+                assert_eq!(
+                    matches!(failure, StorageError::Full { .. }),
+                    error == ErrorKind::StorageFull
+                );
+                assert!(matches!(
+                    poll(&mut log),
+                    Poll::Ready(Err(StorageError::Poisoned))
+                ));
                 let before = disk.counts();
-                assert!(matches!(log.submit(WriteSeq(99), Batch::new()), Err(StorageError::Poisoned)));
-                assert!(matches!(poll(&mut log), Poll::Ready(Err(StorageError::Poisoned))));
+                assert!(matches!(
+                    log.submit(WriteSeq(99), Batch::new()),
+                    Err(StorageError::Poisoned)
+                ));
+                assert!(matches!(
+                    poll(&mut log),
+                    Poll::Ready(Err(StorageError::Poisoned))
+                ));
                 drop(log);
                 assert_eq!(disk.counts(), before, "nothing is tried again");
             } else {
@@ -156,7 +197,13 @@ fn failed_write_or_sync_is_reported_once_and_poisons_log() {
             disk.crash();
             drop(log);
             let (log, recovered) = open(&disk, inline_config()).unwrap();
-            check(&log, &recovered, &batches[..recovered_batches.max(acked)], recovered_batches).unwrap();
+            check(
+                &log,
+                &recovered,
+                &batches[..recovered_batches.max(acked)],
+                recovered_batches,
+            )
+            .unwrap();
         }
     }
     assert!(poisoned > 50, "{poisoned}");

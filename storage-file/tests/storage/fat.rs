@@ -29,7 +29,10 @@ fn restarts_on_fat_do_not_accumulate_files() {
     let mut batches = Vec::new();
     for start in 1..=300_u64 {
         let (mut log, recovered) = open(&disk, config).unwrap();
-        assert_eq!(check(&log, &recovered, &batches, batches.len()), Ok(batches.len()));
+        assert_eq!(
+            check(&log, &recovered, &batches, batches.len()),
+            Ok(batches.len())
+        );
         write_next(&mut log, &mut batches, put([entry(start, start, 20)]));
         match start % 3 {
             0 => drop(log),
@@ -53,14 +56,29 @@ fn power_loss_on_fat_keeps_acknowledged_batches() {
             let (mut prng, mut observed) = (Prng(power_off_at), Observed::default());
             for incarnation in 0..6 {
                 let before = segments(&disk);
-                power_fails_in(&disk, if incarnation == 0 { power_off_at } else { 1 + prng.below(60) });
+                power_fails_in(
+                    &disk,
+                    if incarnation == 0 {
+                        power_off_at
+                    } else {
+                        1 + prng.below(60)
+                    },
+                );
                 run_incarnation_with(log_config(), &disk, &batches, &mut observed, &mut prng);
                 resumed += u32::from(before.len() > 2 && segments(&disk) == before);
-                if prng.below(3) == 0 { disk.kill() } else { disk.crash() }
+                if prng.below(3) == 0 {
+                    disk.kill()
+                } else {
+                    disk.crash()
+                }
             }
             let (log, recovered) = open(&disk, log_config()).unwrap();
             let found = check(&log, &recovered, &batches, observed.acked);
-            assert!(found.is_ok(), "{seed} {power_off_at}: {found:?} {:?}", disk.names(DIRECTORY));
+            assert!(
+                found.is_ok(),
+                "{seed} {power_off_at}: {found:?} {:?}",
+                disk.names(DIRECTORY)
+            );
         }
     }
     assert!(resumed > 500, "{resumed}");
@@ -93,7 +111,11 @@ fn resumed_segment_damaged_is_rejected_or_reported() {
     let sectors = (0..end).step_by(512).map(|at| (at, 512));
     for (at, len) in sectors.chain((0..end).step_by(7).map(|at| (at, 1))) {
         let copy = disk.fork(at as u64);
-        copy.damage(segment(2), |bytes| bytes[at..at + len].iter_mut().for_each(|byte| *byte = !*byte));
+        copy.damage(segment(2), |bytes| {
+            bytes[at..at + len]
+                .iter_mut()
+                .for_each(|byte| *byte = !*byte)
+        });
         match open(&copy, log_config()) {
             Ok((log, recovered)) => {
                 // No end marker confirms the last batch of a killed process.
@@ -108,7 +130,10 @@ fn resumed_segment_damaged_is_rejected_or_reported() {
             Err(error) => panic!("{at}: {error}"),
         }
     }
-    assert!(refused > 100 && truncated > 10, "{refused} refused, {truncated} cut");
+    assert!(
+        refused > 100 && truncated > 10,
+        "{refused} refused, {truncated} cut"
+    );
 }
 
 /// A program of the older version would misread newer batches in that segment.

@@ -21,7 +21,9 @@ fn one_entry_batch(index: u64) -> Batch {
 /// Submits a batch. Returns whether the first poll reports it durable.
 fn submit(log: &mut FileLog, seq: u64, batch: Batch) -> bool {
     log.submit(WriteSeq(seq), batch).unwrap();
-    poll(log).map(|durable| assert_eq!(durable.unwrap(), WriteSeq(seq))).is_ready()
+    poll(log)
+        .map(|durable| assert_eq!(durable.unwrap(), WriteSeq(seq)))
+        .is_ready()
 }
 
 /// Submits entries from the index `from` until an entry has to wait. Returns the last durable index.
@@ -43,14 +45,21 @@ fn batches_on_full_disk_wait_in_order_until_space() {
     assert!(durable > 20, "{durable}");
     assert_ne!(log.room(), DiskSpace::Ample);
     assert!(!submit(&mut log, durable + 2, one_entry_batch(durable + 2)));
-    assert_eq!(read_all(&log).unwrap().len() as u64, durable, "readers must not see waiting batches");
+    assert_eq!(
+        read_all(&log).unwrap().len() as u64,
+        durable,
+        "readers must not see waiting batches"
+    );
     plan.set_room(None);
     assert!(matches!(poll(&mut log), Poll::Ready(Ok(seq)) if seq == WriteSeq(durable + 2)));
     assert_eq!(log.room(), DiskSpace::Ample);
     drop(log);
     disk.crash();
     let (log, recovered) = open(&disk, inline_config()).unwrap();
-    assert_eq!((recovered.notes.len(), recovered.outline.last()), (0, Index(durable + 2)));
+    assert_eq!(
+        (recovered.notes.len(), recovered.outline.last()),
+        (0, Index(durable + 2))
+    );
     assert_eq!(read_all(&log).unwrap().len() as u64, durable + 2);
 }
 
@@ -59,7 +68,9 @@ fn batches_on_full_disk_wait_in_order_until_space() {
 #[test]
 #[ignore = "takes long"]
 fn full_disk_is_reported_while_votes_and_compactions_fit() {
-    [1, 1024].into_iter().for_each(check_full_disk_reported_early);
+    [1, 1024]
+        .into_iter()
+        .for_each(check_full_disk_reported_early);
 }
 
 fn check_full_disk_reported_early(scale: usize) {
@@ -71,27 +82,50 @@ fn check_full_disk_reported_early(scale: usize) {
     let mut last = 0;
     while log.room() == DiskSpace::Ample {
         last += 1;
-        assert!(submit(&mut log, last, one_entry_batch(last)), "no batch waits while space is ample");
+        assert!(
+            submit(&mut log, last, one_entry_batch(last)),
+            "no batch waits while space is ample"
+        );
     }
     while log.room() == DiskSpace::Scarce {
         last += 1;
-        assert!(submit(&mut log, last, one_entry_batch(last)), "no batch waits while space is scarce");
+        assert!(
+            submit(&mut log, last, one_entry_batch(last)),
+            "no batch waits while space is scarce"
+        );
     }
     assert_eq!(log.room(), DiskSpace::Spent);
     for round in 0..10 {
-        assert!(submit(&mut log, last + 1 + round, Batch::from_iter([hard_state(round)])), "{round}");
+        assert!(
+            submit(
+                &mut log,
+                last + 1 + round,
+                Batch::from_iter([hard_state(round)])
+            ),
+            "{round}"
+        );
     }
     // The segments that a compaction frees are recycled, although the disk has no free space.
     plan.set_room(Some(0));
-    assert!(submit(&mut log, last + 20, Batch::from_iter([compact(last - 1, 1)])));
+    assert!(submit(
+        &mut log,
+        last + 20,
+        Batch::from_iter([compact(last - 1, 1)])
+    ));
     for more in 1..8 {
-        assert!(submit(&mut log, last + 20 + more, one_entry_batch(last + more)), "{more}");
+        assert!(
+            submit(&mut log, last + 20 + more, one_entry_batch(last + more)),
+            "{more}"
+        );
     }
     assert_eq!(log.room(), DiskSpace::Ample);
     drop(log);
     let (_, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.outline.last(), Index(last + 7));
-    assert_eq!(recovered.outline.hard_state.as_deref(), Some(&9_u64.to_le_bytes()[..]));
+    assert_eq!(
+        recovered.outline.hard_state.as_deref(),
+        Some(&9_u64.to_le_bytes()[..])
+    );
 }
 
 /// The spare (the next segment file) is partly preallocated. It is deleted, so that the current segment can be extended.
@@ -101,7 +135,10 @@ fn large_batch_takes_space_of_partial_spare() {
     (1..=5).for_each(|index| assert!(submit(&mut log, index, put([entry(index, 1, 1 << 20)]))));
     plan.set_room(Some(0));
     let large = put((6..20).map(|index| entry(index, 1, 1 << 20)));
-    assert!(!submit(&mut log, 6, large), "the batch does not fit, and the spare is not ready");
+    assert!(
+        !submit(&mut log, 6, large),
+        "the batch does not fit, and the spare is not ready"
+    );
     assert!(poll(&mut log).is_ready());
 }
 
@@ -118,7 +155,11 @@ fn idle_log_reports_freed_space() {
             std::thread::sleep(Duration::from_millis(1));
         }
         for vote in 1..=votes {
-            log.submit(WriteSeq(last + vote), [hard_state(vote)].into_iter().collect()).unwrap();
+            log.submit(
+                WriteSeq(last + vote),
+                [hard_state(vote)].into_iter().collect(),
+            )
+            .unwrap();
             std::thread::sleep(Duration::from_millis(1));
         }
         // Give the writer thread time to attempt an end marker.
@@ -144,7 +185,10 @@ fn threaded_log_resumes_when_space_returns() {
     while durable(&mut log).unwrap() < WriteSeq(200) {}
     drop(log);
     disk.crash();
-    assert_eq!(open(&disk, threaded_config()).unwrap().1.outline.last(), Index(200));
+    assert_eq!(
+        open(&disk, threaded_config()).unwrap().1.outline.last(),
+        Index(200)
+    );
 }
 
 #[test]
@@ -190,8 +234,13 @@ fn any_write_without_space_is_retried() {
     for nth in 1.. {
         let (disk, plan, mut log) = new_faulty_log(nth, inline_config());
         let before = plan.count(Operation::Write);
-        (nth..nth + 3)
-            .for_each(|nth| plan.fail(Operation::Write, nth, Failure::ShortWrite(ErrorKind::StorageFull)));
+        (nth..nth + 3).for_each(|nth| {
+            plan.fail(
+                Operation::Write,
+                nth,
+                Failure::ShortWrite(ErrorKind::StorageFull),
+            )
+        });
         let mut acked = WriteSeq(0);
         for (seq, batch) in (1..).zip(&batches) {
             log.submit(WriteSeq(seq), batch.clone()).unwrap();
@@ -254,7 +303,9 @@ impl SmallDisk {
     fn mount() -> Option<Self> {
         let directory = tempfile::tempdir().unwrap();
         let mut mount = Command::new("mount");
-        mount.args(["-t", "tmpfs", "-o", "size=2m", "quorate-test"]).arg(directory.path());
+        mount
+            .args(["-t", "tmpfs", "-o", "size=2m", "quorate-test"])
+            .arg(directory.path());
         match mount.output() {
             Ok(output) if output.status.success() => Some(Self(directory)),
             refused => {
@@ -287,7 +338,9 @@ fn durable_or_full(log: &mut FileLog) -> bool {
 
 #[test]
 fn full_tmpfs_delays_writes_until_space_returns() {
-    let Some(disk) = SmallDisk::mount() else { return };
+    let Some(disk) = SmallDisk::mount() else {
+        return;
+    };
     let directory = disk.0.path().join("log");
     let config = FileLogConfig::default().segment_bytes(64 << 10);
     let (mut log, _) = open_at(&directory, config).unwrap();
@@ -300,11 +353,16 @@ fn full_tmpfs_delays_writes_until_space_returns() {
         is_waiting = !durable_or_full(&mut log);
     }
     assert!(Path::new(&ballast).exists() && last > 100, "{last}");
-    log.submit(WriteSeq(last + 1), [hard_state(7)].into_iter().collect()).unwrap();
+    log.submit(WriteSeq(last + 1), [hard_state(7)].into_iter().collect())
+        .unwrap();
     // Preallocation runs concurrently. An entry may reach the end of the segment before the full disk is reported, and then blocks all
     // later batches.
     if !is_waiting {
-        assert_eq!(durable(&mut log).unwrap(), WriteSeq(last + 1), "votes get through");
+        assert_eq!(
+            durable(&mut log).unwrap(),
+            WriteSeq(last + 1),
+            "votes get through"
+        );
     }
     std::fs::remove_file(&ballast).unwrap();
     while is_waiting && durable(&mut log).unwrap() < WriteSeq(last + 1) {}
@@ -313,5 +371,8 @@ fn full_tmpfs_delays_writes_until_space_returns() {
         write(&mut log, index + 1, one_entry_batch(index));
     }
     drop(log);
-    assert_eq!(open_at(&directory, config).unwrap().1.outline.last(), Index(last + 399));
+    assert_eq!(
+        open_at(&directory, config).unwrap().1.outline.last(),
+        Index(last + 399)
+    );
 }

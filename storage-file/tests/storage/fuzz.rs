@@ -26,22 +26,30 @@ const SNAPSHOTS: &str = "snapshots";
 type Files = BTreeMap<PathBuf, Vec<u8>>;
 
 fn files(disk: &SimulatedDisk) -> Files {
-    let paths_in =
-        |directory: PathBuf| disk.names(&directory).into_iter().map(move |name| directory.join(name));
+    let paths_in = |directory: PathBuf| {
+        disk.names(&directory)
+            .into_iter()
+            .map(move |name| directory.join(name))
+    };
     let paths = paths_in(DIRECTORY.into()).chain(paths_in(Path::new(DIRECTORY).join(SNAPSHOTS)));
-    let group_directories =
-        snapshot_directories(disk).into_iter().map(|name| Path::new(DIRECTORY).join(SNAPSHOTS).join(name));
+    let group_directories = snapshot_directories(disk)
+        .into_iter()
+        .map(|name| Path::new(DIRECTORY).join(SNAPSHOTS).join(name));
     let paths = paths.chain(group_directories.flat_map(paths_in));
     // `LOCK` belongs to a process, and `PLACE`, which detects copies, to the directory in which the log was written.
     let paths = paths.filter(|path| !path.ends_with("LOCK") && !path.ends_with("PLACE"));
-    paths.filter_map(|path| Some((path.clone(), disk.bytes(path)?))).collect()
+    paths
+        .filter_map(|path| Some((path.clone(), disk.bytes(path)?)))
+        .collect()
 }
 
 fn disk_with(files: &Files) -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     for (path, bytes) in files {
         let directory: std::sync::Arc<dyn Folder> = disk.folder(path.parent().unwrap());
-        let file = directory.create(path.file_name().unwrap().to_str().unwrap()).unwrap();
+        let file = directory
+            .create(path.file_name().unwrap().to_str().unwrap())
+            .unwrap();
         file.write_at(bytes, 0).unwrap();
         file.sync().unwrap();
         directory.sync().unwrap();
@@ -70,7 +78,11 @@ fn write_corpus(directory: &Path) {
     let torn = SimulatedDisk::new(10);
     let (mut log, _) = open(&torn, inline_config()).unwrap();
     for first in [1, 4] {
-        write(&mut log, first, put((first..first + 3).map(|index| entry(index, 1, 100))));
+        write(
+            &mut log,
+            first,
+            put((first..first + 3).map(|index| entry(index, 1, 100))),
+        );
     }
     torn.kill();
     drop(log);
@@ -89,7 +101,9 @@ fn write_corpus(directory: &Path) {
     ] {
         let _ = fs::remove_dir_all(directory.join(name));
         for (path, bytes) in files(&disk) {
-            let to = directory.join(name).join(path.strip_prefix(DIRECTORY).unwrap());
+            let to = directory
+                .join(name)
+                .join(path.strip_prefix(DIRECTORY).unwrap());
             fs::create_dir_all(to.parent().unwrap()).unwrap();
             fs::write(to, bytes).unwrap();
         }
@@ -102,10 +116,16 @@ fn corpus() -> Vec<(String, Files)> {
     if std::env::var("QUORATE_WRITE_CORPUS").is_ok() {
         write_corpus(&directory);
     }
-    let mut names: Vec<PathBuf> = fs::read_dir(directory).unwrap().map(|item| item.unwrap().path()).collect();
+    let mut names: Vec<PathBuf> = fs::read_dir(directory)
+        .unwrap()
+        .map(|item| item.unwrap().path())
+        .collect();
     names.sort();
     let name = |path: &Path| path.file_name().unwrap().to_string_lossy().into_owned();
-    names.iter().map(|path| (name(path), load(path, Path::new(DIRECTORY)))).collect()
+    names
+        .iter()
+        .map(|path| (name(path), load(path, Path::new(DIRECTORY))))
+        .collect()
 }
 
 fn load(from: &Path, to: &Path) -> Files {
@@ -123,17 +143,35 @@ fn load(from: &Path, to: &Path) -> Files {
 
 /// Applies one random mutation, usually within the written part of the file.
 fn mutate(bytes: &mut Vec<u8>, prng: &mut Prng) {
-    const BOUNDARY_VALUES: [u64; 8] =
-        [0, 1, 0x7f, 0xffff, 0x7fff_ffff, u32::MAX as u64, u64::MAX - 1, u64::MAX];
-    let used = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |at| at as u64 + 1);
-    let bound = if prng.below(8) == 0 { bytes.len() as u64 } else { used };
+    const BOUNDARY_VALUES: [u64; 8] = [
+        0,
+        1,
+        0x7f,
+        0xffff,
+        0x7fff_ffff,
+        u32::MAX as u64,
+        u64::MAX - 1,
+        u64::MAX,
+    ];
+    let used = bytes
+        .iter()
+        .rposition(|byte| *byte != 0)
+        .map_or(1, |at| at as u64 + 1);
+    let bound = if prng.below(8) == 0 {
+        bytes.len() as u64
+    } else {
+        used
+    };
     let at = prng.below(bound.max(1)) as usize;
     let rest = bytes.len().saturating_sub(at);
     match prng.below(7) {
         0 | 1 if rest > 0 => bytes[at] ^= 1 << prng.below(8),
         2 if rest > 0 => bytes[at] = prng.below(256) as u8,
         3 if rest >= 16 => {
-            let (at, width) = (at.next_multiple_of(4), if prng.below(2) == 0 { 4 } else { 8 });
+            let (at, width) = (
+                at.next_multiple_of(4),
+                if prng.below(2) == 0 { 4 } else { 8 },
+            );
             let number = BOUNDARY_VALUES[prng.below(8) as usize].to_le_bytes();
             bytes[at..at + width].copy_from_slice(&number[..width]);
         }
@@ -153,7 +191,9 @@ fn mutate(bytes: &mut Vec<u8>, prng: &mut Prng) {
 
 /// Reads a little-endian `u32` at `at`, or returns 0 beyond the end of `bytes`.
 pub(crate) fn number(bytes: &[u8], at: usize) -> usize {
-    bytes.get(at..at + 4).map_or(0, |four| u32::from_le_bytes(four.try_into().unwrap()) as usize)
+    bytes.get(at..at + 4).map_or(0, |four| {
+        u32::from_le_bytes(four.try_into().unwrap()) as usize
+    })
 }
 
 /// Writes the CRC32C of the concatenated `covered` slices at the offset `at`, and returns the CRC.
@@ -177,13 +217,16 @@ fn fix_entry_checksums(payload: &mut [u8]) -> Vec<u8> {
         payload[checksum_at..checksum_at + 4].copy_from_slice(&checksum);
         checksums.extend(checksum);
         (checksum_at, at) = (at + body_bytes, at + body_bytes + 12);
-        let Some(head) = payload.get(checksum_at..at) else { break };
+        let Some(head) = payload.get(checksum_at..at) else {
+            break;
+        };
         let short = |at: usize| u16::from_le_bytes([head[at], head[at + 1]]);
         body_bytes = short(4).into();
         fixed[4..8].copy_from_slice(&u32::from(short(6)).to_le_bytes());
         for (field, more) in [(24, short(8)), (32, short(10))] {
             let before = u64::from_le_bytes(fixed[field..field + 8].try_into().unwrap());
-            fixed[field..field + 8].copy_from_slice(&before.wrapping_add(more.into()).to_le_bytes());
+            fixed[field..field + 8]
+                .copy_from_slice(&before.wrapping_add(more.into()).to_le_bytes());
         }
     }
     checksums
@@ -217,23 +260,43 @@ pub(crate) fn fix_checksums(bytes: &mut [u8]) {
                 let copy = bytes[payload + 32..payload + len].to_vec();
                 put_crc(bytes, payload + 4, &[&copy]);
             }
-            let covered_len = if bytes[operation] == 1 { len.min(72) } else { len };
+            let covered_len = if bytes[operation] == 1 {
+                len.min(72)
+            } else {
+                len
+            };
             if !is_alone {
                 let checksums = fix_entry_checksums(&mut bytes[payload..payload + len]);
                 let has_own_checksums = bytes[operation + 1] != 0;
                 let bodies = bytes[payload + covered_len..payload + len].to_vec();
-                put_crc(bytes, operation + 12, &[if has_own_checksums { &checksums } else { &bodies }]);
+                put_crc(
+                    bytes,
+                    operation + 12,
+                    &[if has_own_checksums {
+                        &checksums
+                    } else {
+                        &bodies
+                    }],
+                );
             }
             let copy = bytes[operation..payload + covered_len].to_vec();
             let bodies = if is_alone { &[] } else { &copy[12..16] };
-            put_crc(bytes, operation + 8, &[&salt, &copy[..8], &copy[16..], bodies]);
+            put_crc(
+                bytes,
+                operation + 8,
+                &[&salt, &copy[..8], &copy[16..], bodies],
+            );
             headers.extend_from_slice(&bytes[operation..payload]);
             operation = (payload + len).next_multiple_of(8);
         }
         put_crc(bytes, at + batch_header::OPS_CHECKSUM_AT, &[&headers]);
         bytes[at + batch_header::PREVIOUS_CHECKSUM_AT..][..4].copy_from_slice(&prev);
         let copy = bytes[at + batch_header::LENGTH_AT..at + batch_header::BYTES].to_vec();
-        put_crc(bytes, at + batch_header::CHECKSUM_AT, &[&salt, &(at as u64).to_le_bytes(), &copy]);
+        put_crc(
+            bytes,
+            at + batch_header::CHECKSUM_AT,
+            &[&salt, &(at as u64).to_le_bytes(), &copy],
+        );
         prev = bytes[at + batch_header::CHECKSUM_AT..][..4].to_vec();
         at = end;
     }
@@ -252,20 +315,30 @@ fn read(disk: &SimulatedDisk) -> Outcome {
     let before = files(disk);
     let (log, recovered) = match open(disk, inline_config()) {
         Ok(opened) => opened,
-        Err(StorageError::Corrupt { .. } | StorageError::Version { .. } | StorageError::Foreign { .. }) => {
+        Err(
+            StorageError::Corrupt { .. }
+            | StorageError::Version { .. }
+            | StorageError::Foreign { .. },
+        ) => {
             assert!(files(disk) == before, "a rejected log must be unchanged");
             return Outcome::Refused;
         }
         Err(error) => panic!("{error:?}"),
     };
     let entries = read_all(&log);
-    assert!(matches!(entries, Ok(_) | Err(StorageError::Corrupt { .. })), "{entries:?}");
+    assert!(
+        matches!(entries, Ok(_) | Err(StorageError::Corrupt { .. })),
+        "{entries:?}"
+    );
     if let Ok(Some(snapshot)) = block_on(log.snapshots().latest()) {
         let _ = block_on(snapshot.read_at(0, usize::MAX >> 1));
     }
     drop(log);
     let (log, again) = open(disk, inline_config()).unwrap();
-    assert_eq!(again.outline, recovered.outline, "an accepted log must reopen with the same content");
+    assert_eq!(
+        again.outline, recovered.outline,
+        "an accepted log must reopen with the same content"
+    );
     assert_eq!(read_all(&log).ok(), entries.ok());
     Outcome::Opened
 }
@@ -276,7 +349,11 @@ fn read_groups(disk: &SimulatedDisk) -> Outcome {
     let before = files(disk);
     let mut host = match Host::open_in(disk.folder(DIRECTORY), small_config()) {
         Ok(host) => host,
-        Err(StorageError::Corrupt { .. } | StorageError::Version { .. } | StorageError::Foreign { .. }) => {
+        Err(
+            StorageError::Corrupt { .. }
+            | StorageError::Version { .. }
+            | StorageError::Foreign { .. },
+        ) => {
             assert!(files(disk) == before, "a rejected log must be unchanged");
             return Outcome::Refused;
         }
@@ -286,15 +363,28 @@ fn read_groups(disk: &SimulatedDisk) -> Outcome {
         let groups = host.groups();
         let group_contents = |group| {
             let (recovered, entries) = (host.restart(group), host.entries(group));
-            assert!(matches!(entries, Ok(_) | Err(StorageError::Corrupt { .. })), "{entries:?}");
-            (group, recovered.store, recovered.outline, entries.ok(), host.snapshot(group).ok())
+            assert!(
+                matches!(entries, Ok(_) | Err(StorageError::Corrupt { .. })),
+                "{entries:?}"
+            );
+            (
+                group,
+                recovered.store,
+                recovered.outline,
+                entries.ok(),
+                host.snapshot(group).ok(),
+            )
         };
         groups.into_iter().map(group_contents).collect::<Vec<_>>()
     };
     let found = contents(&mut host);
     drop(host);
     let mut host = Host::on(disk);
-    assert_eq!(contents(&mut host), found, "an accepted log must reopen with the same content");
+    assert_eq!(
+        contents(&mut host),
+        found,
+        "an accepted log must reopen with the same content"
+    );
     // Skip logs with damaged entries, which log cleaning might read.
     if found.iter().all(|(.., entries, _)| entries.is_some()) {
         for (group, store, ..) in found.into_iter().filter(|(group, ..)| *group != 0) {
@@ -307,17 +397,30 @@ fn read_groups(disk: &SimulatedDisk) -> Outcome {
 
 /// Reads the corpus directory `name` as a host or as a single node, depending on which wrote it.
 fn read_as(name: &str, disk: &SimulatedDisk) -> Outcome {
-    if name == "with-groups" { read_groups(disk) } else { read(disk) }
+    if name == "with-groups" {
+        read_groups(disk)
+    } else {
+        read(disk)
+    }
 }
 
 #[test]
 fn fuzz_corpus_unmodified_opens() {
-    let read: Vec<_> =
-        corpus().iter().map(|(name, files)| (name.clone(), read_as(name, &disk_with(files)))).collect();
+    let read: Vec<_> = corpus()
+        .iter()
+        .map(|(name, files)| (name.clone(), read_as(name, &disk_with(files))))
+        .collect();
     let names = ["closed", "compacted", "killed", "torn", "with-groups"];
     assert_eq!(read, names.map(|name| (name.to_owned(), Outcome::Opened)));
     let (_, torn) = &corpus()[3];
-    assert_eq!(open(&disk_with(torn), inline_config()).unwrap().1.notes.len(), 1);
+    assert_eq!(
+        open(&disk_with(torn), inline_config())
+            .unwrap()
+            .1
+            .notes
+            .len(),
+        1
+    );
 }
 
 #[test]
@@ -336,7 +439,10 @@ fn fuzz_mutated_corpus_opens_or_is_rejected() {
         let disk = disks[which].fork(run);
         for _ in 0..=prng.below(3) {
             let paths = &corpus[which].1;
-            let path = paths.keys().nth(prng.below(paths.len() as u64) as usize).unwrap();
+            let path = paths
+                .keys()
+                .nth(prng.below(paths.len() as u64) as usize)
+                .unwrap();
             let fixes_checksums = prng.below(4) > 0;
             disk.damage(path, |bytes| {
                 (0..=prng.below(3)).for_each(|_| mutate(bytes, &mut prng));
@@ -355,7 +461,10 @@ fn fuzz_mutated_corpus_opens_or_is_rejected() {
         run += 1;
     }
     let runs = run - from;
-    println!("{runs} runs, {opened} logs opened, {} s", begin.elapsed().as_secs());
+    println!(
+        "{runs} runs, {opened} logs opened, {} s",
+        begin.elapsed().as_secs()
+    );
     assert!(
         opened > runs / 8 && opened < runs,
         "the mutations should lead to both outcomes: {opened} of {runs}"
@@ -367,7 +476,10 @@ fn fuzz_checksum_fixer_keeps_intact_log_readable() {
     for (name, files) in &corpus()[..3] {
         let disk = disk_with(files);
         let (_, recovered) = open(&disk.fork(1), inline_config()).unwrap();
-        for path in files.keys().filter(|path| path.extension().is_some_and(|it| it == "wal")) {
+        for path in files
+            .keys()
+            .filter(|path| path.extension().is_some_and(|it| it == "wal"))
+        {
             disk.damage(path, |bytes| fix_checksums(bytes));
         }
         let (log, again) = open(&disk, inline_config()).unwrap();

@@ -15,7 +15,9 @@ use crate::harness::*;
 use crate::snapshots;
 
 fn golden_path(version: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(version)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/golden")
+        .join(version)
 }
 
 /// Formats a log's content as text that does not depend on the crate's types.
@@ -23,15 +25,34 @@ fn description(summary: &LogSummary, entries: &[Entry], snapshot: &[u8]) -> Stri
     let mut text = String::new();
     let generation = |generation: Generation| format!("{}.{}", generation.round, generation.node.0);
     writeln!(text, "hard state {:?}", summary.hard_state.as_deref()).unwrap();
-    writeln!(text, "compacted {} {}", summary.compacted, generation(summary.compacted_generation)).unwrap();
+    writeln!(
+        text,
+        "compacted {} {}",
+        summary.compacted,
+        generation(summary.compacted_generation)
+    )
+    .unwrap();
     writeln!(text, "watermark {}", summary.watermark).unwrap();
-    let mark = summary.snapshot.as_ref().map(|mark| (mark.index.0, generation(mark.generation)));
-    writeln!(text, "snapshot {mark:?} of {} bytes, {:08x}", snapshot.len(), crc32c::crc32c(snapshot))
-        .unwrap();
+    let mark = summary
+        .snapshot
+        .as_ref()
+        .map(|mark| (mark.index.0, generation(mark.generation)));
+    writeln!(
+        text,
+        "snapshot {mark:?} of {} bytes, {:08x}",
+        snapshot.len(),
+        crc32c::crc32c(snapshot)
+    )
+    .unwrap();
     for entry in entries {
         let (kind, body) = (entry.kind as u8, crc32c::crc32c(&entry.body));
         let generation = generation(entry.generation);
-        writeln!(text, "entry {} {generation} kind {kind} {body:08x}", entry.index).unwrap();
+        writeln!(
+            text,
+            "entry {} {generation} kind {kind} {body:08x}",
+            entry.index
+        )
+        .unwrap();
     }
     text
 }
@@ -41,7 +62,9 @@ fn describe(path: &Path) -> String {
     let (log, recovered) = open_at(path, inline_config()).unwrap();
     assert_eq!(recovered.notes, Vec::<String>::new());
     let entries = read_all(&log).unwrap();
-    let snapshot = snapshots::latest(&log).unwrap().map(|reader| snapshots::read(&*reader).unwrap());
+    let snapshot = snapshots::latest(&log)
+        .unwrap()
+        .map(|reader| snapshots::read(&*reader).unwrap());
     description(&recovered.outline, &entries, &snapshot.unwrap_or_default())
 }
 
@@ -51,7 +74,10 @@ fn describe_groups(path: &Path) -> String {
     assert_eq!(host.recovered.notes, Vec::<String>::new());
     let mut text = String::new();
     for group in host.groups() {
-        let (recovered, snapshot) = (host.restart(group), host.snapshot(group).unwrap().unwrap_or_default());
+        let (recovered, snapshot) = (
+            host.restart(group),
+            host.snapshot(group).unwrap().unwrap_or_default(),
+        );
         writeln!(text, "group {group}, store {}", recovered.store).unwrap();
         text += &description(&recovered.outline, &host.entries(group).unwrap(), &snapshot);
     }
@@ -80,7 +106,11 @@ fn golden_logs_of_every_version_match_description() {
             .for_each(|name| std::fs::remove_file(golden_path(&version).join(name)).unwrap());
         let scratch = tempfile::tempdir().unwrap();
         copy_directory(&golden_path(&version), scratch.path());
-        let expected = if has_groups { describe_groups(scratch.path()) } else { describe(scratch.path()) };
+        let expected = if has_groups {
+            describe_groups(scratch.path())
+        } else {
+            describe(scratch.path())
+        };
         std::fs::write(golden_path(&version).with_extension("txt"), expected).unwrap();
     }
     for version in ["v2", "v3", "v4", "v5"] {
@@ -114,10 +144,20 @@ fn golden_single_logs_open_as_shared_log_with_group_0() {
         let expected = std::fs::read_to_string(golden_path(version).with_extension("txt")).unwrap();
         let as_host = describe_groups(scratch.path());
         let store = open_at(scratch.path(), inline_config()).unwrap().1.store;
-        assert_eq!(as_host, format!("group 0, store {store}\n{expected}"), "{version}");
+        assert_eq!(
+            as_host,
+            format!("group 0, store {store}\n{expected}"),
+            "{version}"
+        );
         // Group 0 keeps its content after another group has caused the old segments to be removed.
         Host::at(scratch.path()).churn(1, 150);
-        assert!(!scratch.path().join("0000000000000014.wal").exists(), "{version}");
-        assert!(describe_groups(scratch.path()).starts_with(&as_host), "{version}");
+        assert!(
+            !scratch.path().join("0000000000000014.wal").exists(),
+            "{version}"
+        );
+        assert!(
+            describe_groups(scratch.path()).starts_with(&as_host),
+            "{version}"
+        );
     }
 }

@@ -9,9 +9,9 @@ use std::task::{Context, Poll, Waker};
 use bytes::{Bytes, BytesMut};
 pub(crate) use consensus_api::Prng;
 use consensus_api::{
-    Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, Identity, Incarnation, Index,
-    LogReader, LogStorage, LogTime, Membership, NodeId, Op, ProposalId, Recovered, SnapshotMark,
-    StorageError, StoreId, WriteSeq,
+    Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, Identity, Incarnation,
+    Index, LogReader, LogStorage, LogTime, Membership, NodeId, Op, ProposalId, Recovered,
+    SnapshotMark, StorageError, StoreId, WriteSeq,
 };
 pub(crate) use futures::executor::block_on;
 use quorate_storage_file::disk::Folder;
@@ -64,7 +64,9 @@ pub(crate) fn inline_config() -> FileLogConfig {
 }
 /// Returns a configuration with small segments and background threads, as in production.
 pub(crate) fn threaded_config() -> FileLogConfig {
-    FileLogConfig::default().segment_bytes(8 << 10).inline(false)
+    FileLogConfig::default()
+        .segment_bytes(8 << 10)
+        .inline(false)
 }
 
 /// An attached log and its recovered state.
@@ -98,7 +100,10 @@ pub(crate) fn new_log(seed: u64, config: FileLogConfig) -> (SimulatedDisk, FileL
 }
 
 /// Creates a log on a new simulated disk, with an empty fault plan.
-pub(crate) fn new_faulty_log(seed: u64, config: FileLogConfig) -> (SimulatedDisk, FaultPlan, FileLog) {
+pub(crate) fn new_faulty_log(
+    seed: u64,
+    config: FileLogConfig,
+) -> (SimulatedDisk, FaultPlan, FileLog) {
     let (disk, plan) = (SimulatedDisk::new(seed), FaultPlan::default());
     let (log, _) = open_faulty(&disk, &plan, config).unwrap();
     (disk, plan, log)
@@ -122,7 +127,10 @@ pub(crate) fn with_listener(
 /// Schedules a power failure during the n-th operation from now. Returns the absolute number of that operation.
 pub(crate) fn power_fails_in(disk: &SimulatedDisk, operations: u64) -> u64 {
     let at = disk.counts().operations + operations;
-    disk.set_faults(Faults { power_off_at: Some(at), ..Faults::default() });
+    disk.set_faults(Faults {
+        power_off_at: Some(at),
+        ..Faults::default()
+    });
     at
 }
 
@@ -133,7 +141,10 @@ pub(crate) fn segment(seq: u64) -> PathBuf {
 
 /// Returns the paths of all segment files, oldest first, including segment 1 and the spare (the preallocated next segment).
 pub(crate) fn segments(disk: &SimulatedDisk) -> Vec<PathBuf> {
-    let names = disk.names(DIRECTORY).into_iter().filter(|name| name.strip_suffix(".wal").is_some());
+    let names = disk
+        .names(DIRECTORY)
+        .into_iter()
+        .filter(|name| name.strip_suffix(".wal").is_some());
     names.map(|name| Path::new(DIRECTORY).join(name)).collect()
 }
 
@@ -156,7 +167,11 @@ pub(crate) fn write_next(log: &mut FileLog, batches: &mut Vec<Batch>, batch: Bat
 
 /// Submits batches with sequence numbers from `first` on, and polls after each, until the log fails. Returns the last acknowledged
 /// number, or 0, and the failure.
-pub(crate) fn write_each(log: &mut FileLog, first: u64, batches: &[Batch]) -> (usize, Option<StorageError>) {
+pub(crate) fn write_each(
+    log: &mut FileLog,
+    first: u64,
+    batches: &[Batch],
+) -> (usize, Option<StorageError>) {
     let mut acked = 0;
     for (seq, batch) in (first..).zip(batches) {
         let refused = log.submit(WriteSeq(seq), batch.clone()).err();
@@ -184,7 +199,11 @@ pub(crate) fn read_all(log: &FileLog) -> Result<Vec<Entry>, StorageError> {
     read(log, Index::ZERO..Index(u64::MAX), usize::MAX)
 }
 
-pub(crate) fn read(log: &FileLog, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+pub(crate) fn read(
+    log: &FileLog,
+    range: Range<Index>,
+    bytes_max: usize,
+) -> Result<Vec<Entry>, StorageError> {
     block_on(log.reader().read(range, bytes_max))
 }
 
@@ -213,17 +232,34 @@ pub(crate) fn check(
         if model.difference(&recovered.outline, &entries).is_none() {
             return Ok(count);
         }
-        batches.get(count).map_or(&[][..], Batch::ops).iter().for_each(|op| model.write(op));
+        batches
+            .get(count)
+            .map_or(&[][..], Batch::ops)
+            .iter()
+            .for_each(|op| model.write(op));
     }
-    Err(format!("no prefix of at least {acked} batches gives {:?}", recovered.outline))
+    Err(format!(
+        "no prefix of at least {acked} batches gives {:?}",
+        recovered.outline
+    ))
 }
 
 /// Returns an entry of the term `round`, with one command of `bytes` bytes.
 pub(crate) fn entry(index: u64, round: u64, bytes: usize) -> Entry {
     let mut body = BytesMut::new();
     Commands::push(&mut body, &vec![index as u8 | 1; bytes]).unwrap();
-    let proposal = ProposalId { node: NodeId(1), incarnation: Incarnation(1), sequence: index };
-    let mut entry = Entry::new(EntryKind::Commands, 1, proposal, LogTime(index), body.freeze());
+    let proposal = ProposalId {
+        node: NodeId(1),
+        incarnation: Incarnation(1),
+        sequence: index,
+    };
+    let mut entry = Entry::new(
+        EntryKind::Commands,
+        1,
+        proposal,
+        LogTime(index),
+        body.freeze(),
+    );
     entry.index = Index(index);
     entry.generation = Generation::new(round, NodeId(1));
     entry
@@ -233,7 +269,13 @@ fn membership_entry(index: u64, round: u64) -> Entry {
     let body = Membership::of_voters([NodeId(1), NodeId(2), NodeId(index)])
         .expect("the membership is within the size limit")
         .encode();
-    let mut entry = Entry::new(EntryKind::Membership, 0, ProposalId::default(), LogTime(1), body);
+    let mut entry = Entry::new(
+        EntryKind::Membership,
+        0,
+        ProposalId::default(),
+        LogTime(1),
+        body,
+    );
     entry.index = Index(index);
     entry.generation = Generation::new(round, NodeId(1));
     entry
@@ -248,7 +290,10 @@ pub(crate) fn hard_state(number: u64) -> Op {
 }
 
 pub(crate) fn compact(upto: u64, round: u64) -> Op {
-    Op::Compact { upto: Index(upto), generation: Generation::new(round, NodeId(1)) }
+    Op::Compact {
+        upto: Index(upto),
+        generation: Generation::new(round, NodeId(1)),
+    }
 }
 
 /// Generates `count` random batches, including some that no engine would write: holes, overwrites, truncations, compactions and
@@ -272,9 +317,13 @@ pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
             3 if last > compacted + 4 => {
                 compacted += 1 + prng.below(last - compacted - 1);
                 let (index, generation) = (Index(compacted), Generation::new(round, NodeId(1)));
-                let membership =
-                    Membership::of_voters([NodeId(1)]).expect("the membership is within the size limit");
-                batch.push(Op::SnapshotMark(SnapshotMark { index, generation, membership }));
+                let membership = Membership::of_voters([NodeId(1)])
+                    .expect("the membership is within the size limit");
+                batch.push(Op::SnapshotMark(SnapshotMark {
+                    index,
+                    generation,
+                    membership,
+                }));
                 batch.push(compact(compacted, round));
             }
             4 => {

@@ -19,12 +19,18 @@ fn too_many_open_files_only_delays_rotation() {
         let batches: Vec<_> = (1..=200).map(|index| put([entry(index, 1, 500)])).collect();
 
         (1..1000).for_each(|nth| plan.fail(operation, nth, TOO_MANY));
-        assert!(matches!(write_each(&mut log, 1, &batches[..100]), (100, None)), "{operation:?}");
+        assert!(
+            matches!(write_each(&mut log, 1, &batches[..100]), (100, None)),
+            "{operation:?}"
+        );
         let before = segments(&disk).len();
         plan.clear();
         write_entries(&mut log, 101..=200, 500);
         let after = segments(&disk).len();
-        assert!(after > before + 3, "{operation:?}: {before} segments, then {after}");
+        assert!(
+            after > before + 3,
+            "{operation:?}: {before} segments, then {after}"
+        );
         drop(log);
         assert_holds(&disk, &batches, batches.len(), "afterwards");
     }
@@ -46,7 +52,10 @@ fn fail_everywhere(operation: Operation, failure: Failure, power_fails: bool) ->
                 failed += 1;
                 let refused = log.submit(WriteSeq(999), put([entry(999, 9, 9)]));
                 assert!(matches!(refused, Err(StorageError::Poisoned)), "{nth}");
-                assert!(matches!(poll(&mut log), Poll::Ready(Err(StorageError::Poisoned))), "{nth}");
+                assert!(
+                    matches!(poll(&mut log), Poll::Ready(Err(StorageError::Poisoned))),
+                    "{nth}"
+                );
             }
         } else {
             failed += 1;
@@ -73,14 +82,21 @@ fn io_error_at_any_operation_keeps_acknowledged_batches() {
             (Operation::Write, Failure::Error(ErrorKind::Other), 30),
             (Operation::Write, Failure::ShortWrite(ErrorKind::Other), 30),
             // A write to a full disk is retried, except while the log is being opened.
-            (Operation::Write, Failure::ShortWrite(ErrorKind::StorageFull), 1),
+            (
+                Operation::Write,
+                Failure::ShortWrite(ErrorKind::StorageFull),
+                1,
+            ),
             (Operation::Sync, Failure::Error(ErrorKind::Other), 30),
             (Operation::Sync, Failure::Error(ErrorKind::StorageFull), 20),
             (Operation::FolderSync, Failure::Error(ErrorKind::Other), 5),
             (Operation::Name, Failure::Error(ErrorKind::Other), 5),
         ] {
             let failed = fail_everywhere(operation, failure, power_fails);
-            assert!(failed >= failed_runs_min, "{operation:?} {failure:?}: {failed}");
+            assert!(
+                failed >= failed_runs_min,
+                "{operation:?} {failure:?}: {failed}"
+            );
         }
     }
 }
@@ -102,7 +118,10 @@ fn read_error_during_open_fails_and_loses_nothing() {
             assert!(nth > 15, "{nth}");
             break;
         }
-        assert!(matches!(opened, Err(StorageError::Io { .. })), "{nth}: {opened:?}");
+        assert!(
+            matches!(opened, Err(StorageError::Io { .. })),
+            "{nth}: {opened:?}"
+        );
         assert_eq!(assert_holds(&disk, &batches, acked, nth), batches.len());
     }
 }

@@ -62,23 +62,49 @@ fn two_entries(first: &Entry, second: &Entry) -> Vec<u8> {
     payload.put_slice(&second.body);
     let (first, second) = (first.checksum.to_le_bytes(), second.checksum.to_le_bytes());
     let is_large = payload.len() / 2 >= 128;
-    let covered = if is_large { &[first, second].concat() } else { &payload[72..] };
+    let covered = if is_large {
+        &[first, second].concat()
+    } else {
+        &payload[72..]
+    };
     let mut bytes = vec![1, is_large.into(), 1, 0];
     bytes.put_u32_le(payload.len() as u32);
     bytes.put_u32_le(0);
     bytes.put_u32_le(crc32c(covered));
     let copy = bytes.clone();
-    put_crc(&mut bytes, 8, &[&SALT.to_le_bytes(), &copy[..8], &payload[..72], &copy[12..16]]);
+    put_crc(
+        &mut bytes,
+        8,
+        &[
+            &SALT.to_le_bytes(),
+            &copy[..8],
+            &payload[..72],
+            &copy[12..16],
+        ],
+    );
     bytes.put_slice(&payload);
     bytes.resize(bytes.len().next_multiple_of(8), 0);
     bytes
 }
 
 /// Encodes a batch for `offset`. Returns the bytes and the header's CRC.
-fn batch(offset: u64, seq: u64, durable_seq: u64, prev: u32, operations: &[Vec<u8>]) -> (Vec<u8>, u32) {
-    let magic = if operations.is_empty() { b"QEND" } else { b"QBAT" };
+fn batch(
+    offset: u64,
+    seq: u64,
+    durable_seq: u64,
+    prev: u32,
+    operations: &[Vec<u8>],
+) -> (Vec<u8>, u32) {
+    let magic = if operations.is_empty() {
+        b"QEND"
+    } else {
+        b"QBAT"
+    };
     let body = operations.concat();
-    let headers: Vec<&[u8]> = operations.iter().map(|operation| &operation[..16]).collect();
+    let headers: Vec<&[u8]> = operations
+        .iter()
+        .map(|operation| &operation[..16])
+        .collect();
     let mut bytes = magic.to_vec();
     bytes.put_u32_le(0);
     bytes.put_u32_le(body.len() as u32);
@@ -90,7 +116,11 @@ fn batch(offset: u64, seq: u64, durable_seq: u64, prev: u32, operations: &[Vec<u
     bytes.put_u32_le(prev);
     bytes.put_u32_le(1);
     let copy = bytes.clone();
-    let checksum = put_crc(&mut bytes, 4, &[&SALT.to_le_bytes(), &offset.to_le_bytes(), &copy[8..48]]);
+    let checksum = put_crc(
+        &mut bytes,
+        4,
+        &[&SALT.to_le_bytes(), &offset.to_le_bytes(), &copy[8..48]],
+    );
     bytes.put_slice(&body);
     (bytes, checksum)
 }
@@ -111,7 +141,8 @@ fn segment_of(version: u16, batches: &[&[Vec<u8>]]) -> Vec<u8> {
     bytes[..88].copy_from_slice(&header);
     bytes[2048..2136].copy_from_slice(&header);
     for (seq, operations) in (1..).zip(batches.iter().chain([&&[][..]])) {
-        let (encoded, header_checksum) = batch(bytes.len() as u64, seq, seq - 1, checksum, operations);
+        let (encoded, header_checksum) =
+            batch(bytes.len() as u64, seq, seq - 1, checksum, operations);
         bytes.extend(encoded);
         checksum = header_checksum;
     }
@@ -121,7 +152,8 @@ fn segment_of(version: u16, batches: &[&[Vec<u8>]]) -> Vec<u8> {
 
 fn segment_file() -> Vec<u8> {
     let number = |number: u64| number.to_le_bytes().to_vec();
-    let position = |index: u64, round: u64, node: u64| [number(index), number(round), number(node)].concat();
+    let position =
+        |index: u64, round: u64, node: u64| [number(index), number(round), number(node)].concat();
     let records = (1..=2).map(|index| {
         let mut bytes = Vec::new();
         record::encode(&entry(index, 3, 21), &mut bytes);
@@ -132,7 +164,10 @@ fn segment_file() -> Vec<u8> {
         two_entries(&entry(index, 3, bytes), &entry(index + 1, 3, bytes))
     }));
     let membership = [vec![1, 1, 0, 0, 0], number(7), vec![0; 12]].concat();
-    let first = [operation(2, b"a vote")].into_iter().chain(records).collect::<Vec<_>>();
+    let first = [operation(2, b"a vote")]
+        .into_iter()
+        .chain(records)
+        .collect::<Vec<_>>();
     let second = [
         operation(3, &number(6)),
         operation(5, &[position(1, 3, 1), membership].concat()),
@@ -161,18 +196,36 @@ fn log_built_from_specification_is_read() {
     file(&*directory, "0000000000000002.wal", &spare_file());
     let (log, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.notes, Vec::<String>::new());
-    assert_eq!((recovered.store, recovered.is_substitute), (StoreId(STORE), false));
+    assert_eq!(
+        (recovered.store, recovered.is_substitute),
+        (StoreId(STORE), false)
+    );
     let summary = recovered.outline;
     assert_eq!(summary.hard_state, Some(Bytes::from_static(b"a vote")));
-    assert_eq!((summary.compacted, summary.watermark, summary.last()), (Index(1), Index(2), Index(5)));
+    assert_eq!(
+        (summary.compacted, summary.watermark, summary.last()),
+        (Index(1), Index(2), Index(5))
+    );
     let (generation, membership) = (
         Generation::new(3, NodeId(1)),
         Membership::of_voters([NodeId(7)]).expect("the membership is within the size limit"),
     );
-    assert_eq!(summary.snapshot, Some(SnapshotMark { index: Index(1), generation, membership }));
+    assert_eq!(
+        summary.snapshot,
+        Some(SnapshotMark {
+            index: Index(1),
+            generation,
+            membership
+        })
+    );
     assert_eq!(
         read_all(&log).unwrap(),
-        [entry(2, 3, 21), entry(3, 3, 21), entry(4, 3, 21), entry(5, 3, 300)]
+        [
+            entry(2, 3, 21),
+            entry(3, 3, 21),
+            entry(4, 3, 21),
+            entry(5, 3, 300)
+        ]
     );
 }
 
@@ -180,19 +233,30 @@ fn log_built_from_specification_is_read() {
 fn identity_version_2_marks_replacement_log() {
     let disk = SimulatedDisk::new(1);
     file(&*disk.folder(DIRECTORY), "IDENTITY", &identity_file(2));
-    file(&*disk.folder(DIRECTORY), "0000000000000001.wal", &segment_file());
+    file(
+        &*disk.folder(DIRECTORY),
+        "0000000000000001.wal",
+        &segment_file(),
+    );
     assert!(open(&disk, inline_config()).unwrap().1.is_substitute);
 }
 
 /// Encodes a select (kind 7) or remove (kind 8) operation.
 fn log_op(kind: u8, group: u32, number: u64) -> Vec<u8> {
-    operation(kind, &[&group.to_le_bytes()[..], &number.to_le_bytes()].concat())
+    operation(
+        kind,
+        &[&group.to_le_bytes()[..], &number.to_le_bytes()].concat(),
+    )
 }
 
 fn shared_log_disk(batches: &[&[Vec<u8>]]) -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     file(&*disk.folder(DIRECTORY), "IDENTITY", &identity_file(1));
-    file(&*disk.folder(DIRECTORY), "0000000000000001.wal", &segment_of(6, batches));
+    file(
+        &*disk.folder(DIRECTORY),
+        "0000000000000001.wal",
+        &segment_of(6, batches),
+    );
     disk
 }
 
@@ -201,19 +265,47 @@ fn shared_log_built_from_specification_is_read() {
     let vote = |text: &str| operation(2, text.as_bytes());
     let entries = two_entries(&entry(1, 3, 21), &entry(2, 3, 21));
     let mut host = Host::on(&shared_log_disk(&[
-        &[log_op(7, 5, 0), vote("of 5"), entries.clone(), log_op(7, 6, 0), vote("removed"), entries],
+        &[
+            log_op(7, 5, 0),
+            vote("of 5"),
+            entries.clone(),
+            log_op(7, 6, 0),
+            vote("removed"),
+            entries,
+        ],
         &[vote("overwritten")],
         &[log_op(8, 6, 1), vote("of 0")],
-        &[log_op(7, 6, 1), log_op(7, 0, 0), operation(6, &9_u64.to_le_bytes())],
+        &[
+            log_op(7, 6, 1),
+            log_op(7, 0, 0),
+            operation(6, &9_u64.to_le_bytes()),
+        ],
         &[log_op(8, 0, 4)],
     ]));
     assert_eq!(host.groups(), [0, 5, 6]);
-    for (group, number, vote) in [(0, 0, Some("of 0")), (5, 0, Some("of 5")), (6, 1, None), (7, 4, None)] {
+    for (group, number, vote) in [
+        (0, 0, Some("of 0")),
+        (5, 0, Some("of 5")),
+        (6, 1, None),
+        (7, 4, None),
+    ] {
         let recovered = host.restart(group);
-        assert_eq!(recovered.store, StoreId(STORE ^ (number << 32 | u128::from(group))));
-        assert_eq!(recovered.outline.hard_state.as_deref(), vote.map(str::as_bytes));
-        assert_eq!(recovered.outline.watermark, Index(if group == 0 { 9 } else { 0 }));
-        assert_eq!(host.entries(group).unwrap().len(), if group == 5 { 2 } else { 0 });
+        assert_eq!(
+            recovered.store,
+            StoreId(STORE ^ (number << 32 | u128::from(group)))
+        );
+        assert_eq!(
+            recovered.outline.hard_state.as_deref(),
+            vote.map(str::as_bytes)
+        );
+        assert_eq!(
+            recovered.outline.watermark,
+            Index(if group == 0 { 9 } else { 0 })
+        );
+        assert_eq!(
+            host.entries(group).unwrap().len(),
+            if group == 5 { 2 } else { 0 }
+        );
     }
 }
 
@@ -221,9 +313,16 @@ fn shared_log_built_from_specification_is_read() {
 #[test]
 fn log_removed_and_reselected_is_empty() {
     let entries = two_entries(&entry(1, 3, 21), &entry(2, 3, 21));
-    let mut host =
-        Host::on(&shared_log_disk(&[&[log_op(7, 5, 0), entries, log_op(8, 5, 1), log_op(7, 5, 0)]]));
-    assert_eq!((host.restart(5).outline.last(), host.entries(5).unwrap()), (Index::ZERO, Vec::new()));
+    let mut host = Host::on(&shared_log_disk(&[&[
+        log_op(7, 5, 0),
+        entries,
+        log_op(8, 5, 1),
+        log_op(7, 5, 0),
+    ]]));
+    assert_eq!(
+        (host.restart(5).outline.last(), host.entries(5).unwrap()),
+        (Index::ZERO, Vec::new())
+    );
 }
 
 #[test]
@@ -236,8 +335,12 @@ fn invalid_log_operations_are_rejected() {
         (operation(8, &[0; 13]), "longer than its kind allows"),
         (operation(9, &[0; 12]), "written by a newer version"),
     ] {
-        let refusal =
-            Host::open_in(shared_log_disk(&[&[wrong]]).folder(DIRECTORY), small_config()).err().unwrap();
+        let refusal = Host::open_in(
+            shared_log_disk(&[&[wrong]]).folder(DIRECTORY),
+            small_config(),
+        )
+        .err()
+        .unwrap();
         assert!(refusal.to_string().contains(words), "{refusal}");
     }
 }
@@ -260,6 +363,9 @@ fn log_of_newer_version_is_not_quarantined() {
         let disk = shared_log_disk(&[&[newer]]);
         let config = inline_config().confirmed(RecoveryMode::Quarantine);
         let refusal = open(&disk, config).expect_err("the log is refused");
-        assert!(refusal.to_string().contains("written by a newer version"), "{refusal}");
+        assert!(
+            refusal.to_string().contains("written by a newer version"),
+            "{refusal}"
+        );
     }
 }

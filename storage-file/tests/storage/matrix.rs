@@ -38,7 +38,12 @@ enum Files {
 
 /// Returns the index of the next entry after `batches`.
 fn next_index(batches: &[Batch]) -> u64 {
-    batches.iter().flat_map(Batch::ops).filter(|op| matches!(op, Op::Put(_))).count() as u64 + 1
+    batches
+        .iter()
+        .flat_map(Batch::ops)
+        .filter(|op| matches!(op, Op::Put(_)))
+        .count() as u64
+        + 1
 }
 
 /// Writes random batches until the log has `count` segments.
@@ -51,7 +56,8 @@ fn write_until_segments(
 ) {
     let mut first = next_index(batches);
     while segments(disk).len() < count {
-        let mut batch = put([first, first + 1].map(|index| entry(index, 1, 20 + prng.below(300) as usize)));
+        let mut batch =
+            put([first, first + 1].map(|index| entry(index, 1, 20 + prng.below(300) as usize)));
         if batches.len().is_multiple_of(5) {
             batch.push(hard_state(first));
         }
@@ -69,7 +75,11 @@ fn fill_last_and_close(disk: &SimulatedDisk, mut log: FileLog, batches: &mut Vec
         write_next(&mut log, batches, batch);
     }
     drop(log);
-    assert_eq!(segments(disk), before, "the batches and the end marker must fit into one segment");
+    assert_eq!(
+        segments(disk),
+        before,
+        "the batches and the end marker must fit into one segment"
+    );
 }
 
 impl IntactLog {
@@ -95,8 +105,10 @@ impl IntactLog {
         let segments = segments(&disk);
         let last = disk.bytes(&segments[segments.len() - 2]).unwrap();
         // The last quarter of the last written segment is unused: zeros in a new file, stale data in a recycled file.
-        let has_stale_data =
-            last.rchunks(last.len() / 4).next().is_some_and(|end| end.iter().any(|byte| *byte != 0));
+        let has_stale_data = last
+            .rchunks(last.len() / 4)
+            .next()
+            .is_some_and(|end| end.iter().any(|byte| *byte != 0));
         assert_eq!(has_stale_data, files == Files::Recycled);
         let mut confirmed = batches.len();
         if is_closed {
@@ -106,7 +118,11 @@ impl IntactLog {
             disk.kill();
             confirmed -= 1;
         }
-        Self { disk, batches, confirmed }
+        Self {
+            disk,
+            batches,
+            confirmed,
+        }
     }
 
     /// Opens a fork of the log with `file` damaged by `how`, checks the outcome, and counts it in `tally`.
@@ -119,13 +135,26 @@ impl IntactLog {
                 if found == self.batches.len() {
                     tally.intact += 1;
                 } else {
-                    assert_ne!(recovered.notes, Vec::<String>::new(), "a truncation must be reported");
+                    assert_ne!(
+                        recovered.notes,
+                        Vec::<String>::new(),
+                        "a truncation must be reported"
+                    );
                     tally.truncated += 1;
                 }
             }
-            Err(StorageError::Corrupt { file: reported_file, problem, .. }) => {
+            Err(StorageError::Corrupt {
+                file: reported_file,
+                problem,
+                ..
+            }) => {
                 // The loss of a whole segment header is reported for the previous segment.
-                assert!(reported_file <= file, "{} instead of {}", reported_file.display(), file.display());
+                assert!(
+                    reported_file <= file,
+                    "{} instead of {}",
+                    reported_file.display(),
+                    file.display()
+                );
                 assert!(!problem.is_empty());
                 tally.refused += 1;
             }
@@ -135,7 +164,12 @@ impl IntactLog {
 }
 
 /// Applies the damage `how` at every `step`-th byte of each segment, and counts the outcomes.
-fn damage_everywhere(files: Files, is_closed: bool, step: usize, how: impl Fn(&mut Vec<u8>, usize)) -> Tally {
+fn damage_everywhere(
+    files: Files,
+    is_closed: bool,
+    step: usize,
+    how: impl Fn(&mut Vec<u8>, usize),
+) -> Tally {
     let intact_log = IntactLog::new(files, is_closed);
     let mut tally = Tally::default();
     // Skip the last file, which is preallocated and holds no data.
@@ -150,13 +184,23 @@ fn damage_everywhere(files: Files, is_closed: bool, step: usize, how: impl Fn(&m
 }
 
 fn flip_bits(files: Files) {
-    let bits = if std::env::var("QUORATE_MATRIX").is_ok_and(|value| value == "full") { 0..8 } else { 0..1 };
+    let bits = if std::env::var("QUORATE_MATRIX").is_ok_and(|value| value == "full") {
+        0..8
+    } else {
+        0..1
+    };
     for bit in bits {
         let flip = |bytes: &mut Vec<u8>, at: usize| bytes[at] ^= 1 << ((at + bit) % 8);
         let closed = damage_everywhere(files, true, 1, flip);
-        assert!(closed.truncated == 0 && closed.refused > 8000 && closed.intact > 8000, "{closed:?}");
+        assert!(
+            closed.truncated == 0 && closed.refused > 8000 && closed.intact > 8000,
+            "{closed:?}"
+        );
         let killed = damage_everywhere(files, false, 1, flip);
-        assert!(killed.truncated > 100 && killed.refused > 5000, "{killed:?}");
+        assert!(
+            killed.truncated > 100 && killed.refused > 5000,
+            "{killed:?}"
+        );
         println!("bit {bit}, {files:?}: closed {closed:?}, killed {killed:?}");
     }
 }
@@ -178,9 +222,15 @@ fn bit_flip_in_recycled_files_loses_nothing_silently() {
 fn truncated_segment_loses_nothing_silently() {
     for files in [Files::New, Files::Recycled] {
         let closed = damage_everywhere(files, true, 1, Vec::truncate);
-        assert!(closed.truncated == 0 && closed.refused > 20_000, "{closed:?}");
+        assert!(
+            closed.truncated == 0 && closed.refused > 20_000,
+            "{closed:?}"
+        );
         let killed = damage_everywhere(files, false, 1, Vec::truncate);
-        assert!(killed.truncated == 0 && killed.refused > 20_000, "{killed:?}");
+        assert!(
+            killed.truncated == 0 && killed.refused > 20_000,
+            "{killed:?}"
+        );
         println!("{files:?}: closed {closed:?}, killed {killed:?}");
     }
 }
@@ -212,15 +262,28 @@ fn zeroed_sector_or_page_loses_nothing_silently() {
 /// names a torn batch only if a batch header shows that.
 #[test]
 fn possible_torn_tail_in_recycled_file_is_reported() {
-    for (is_closed, message) in
-        [(true, None), (false, Some("was not shut down cleanly; its log ends at entry"))]
-    {
+    for (is_closed, message) in [
+        (true, None),
+        (
+            false,
+            Some("was not shut down cleanly; its log ends at entry"),
+        ),
+    ] {
         let intact_log = IntactLog::new(Files::Recycled, is_closed);
         let (log, recovered) = open(&intact_log.disk, inline_config()).unwrap();
-        check(&log, &recovered, &intact_log.batches, intact_log.batches.len()).unwrap();
+        check(
+            &log,
+            &recovered,
+            &intact_log.batches,
+            intact_log.batches.len(),
+        )
+        .unwrap();
         let notes = recovered.notes;
         assert_eq!(notes.len(), usize::from(message.is_some()), "{notes:?}");
-        assert!(message.is_none_or(|message| notes[0].contains(message)), "{notes:?}");
+        assert!(
+            message.is_none_or(|message| notes[0].contains(message)),
+            "{notes:?}"
+        );
     }
     // A batch with an intact header is reported as torn.
     let intact_log = IntactLog::new(Files::Recycled, false);
@@ -234,16 +297,26 @@ fn possible_torn_tail_in_recycled_file_is_reported() {
         let first = bytes[segment_header::CHECKSUM_AT..][..4].to_vec();
         let current_batches = headers.into_iter().scan(first, |prev, at| {
             let follows = bytes[at + batch_header::PREVIOUS_CHECKSUM_AT..][..4] == prev[..];
-            *prev =
-                if follows { bytes[at + batch_header::CHECKSUM_AT..][..4].to_vec() } else { prev.clone() };
+            *prev = if follows {
+                bytes[at + batch_header::CHECKSUM_AT..][..4].to_vec()
+            } else {
+                prev.clone()
+            };
             Some(follows.then_some(at))
         });
         // Skip the very last batch, which only pads a sector.
-        let last =
-            current_batches.flatten().filter(|at| bytes[at + batch_header::OP_COUNT_AT] > 0).last().unwrap();
+        let last = current_batches
+            .flatten()
+            .filter(|at| bytes[at + batch_header::OP_COUNT_AT] > 0)
+            .last()
+            .unwrap();
         // Damage the length field of the batch's first operation.
         bytes[last + batch_header::BYTES + 4] ^= 1;
     });
     let (_, recovered) = open(&intact_log.disk, inline_config()).unwrap();
-    assert!(recovered.notes[0].contains("was being written when the node stopped"), "{:?}", recovered.notes);
+    assert!(
+        recovered.notes[0].contains("was being written when the node stopped"),
+        "{:?}",
+        recovered.notes
+    );
 }

@@ -1,6 +1,8 @@
 //! Tests the checks of a log's owner and format version, and the directory lock.
 
-use consensus_api::{Batch, ClusterName, EngineName, Identity, LogStorage, NodeId, StorageError, WriteSeq};
+use consensus_api::{
+    Batch, ClusterName, EngineName, Identity, LogStorage, NodeId, StorageError, WriteSeq,
+};
 use quorate_storage_file::FileLog;
 use quorate_storage_file::simulated::SimulatedDisk;
 
@@ -20,12 +22,24 @@ fn log_of_other_cluster_node_or_engine_is_rejected_with_remedy() {
     let (disk, _) = new_log(1, inline_config());
     let before = disk.counts();
     let errors = [
-        ("cluster", refusal(&disk, |identity| identity.cluster = ClusterName::new("other").unwrap())),
+        (
+            "cluster",
+            refusal(&disk, |identity| {
+                identity.cluster = ClusterName::new("other").unwrap()
+            }),
+        ),
         ("node", refusal(&disk, |identity| identity.node = NodeId(2))),
-        ("engine", refusal(&disk, |identity| identity.engine = EngineName("multi-paxos"))),
+        (
+            "engine",
+            refusal(&disk, |identity| {
+                identity.engine = EngineName("multi-paxos")
+            }),
+        ),
     ];
     for (expected, error) in errors {
-        let StorageError::Foreign { field, remedy, .. } = &error else { panic!("{error}") };
+        let StorageError::Foreign { field, remedy, .. } = &error else {
+            panic!("{error}")
+        };
         assert_eq!(*field, expected);
         assert!(!remedy.is_empty());
     }
@@ -38,7 +52,13 @@ fn store_id_is_stable_and_unique() {
     let disk = SimulatedDisk::new(2);
     let store = open(&disk, inline_config()).unwrap().1.store;
     assert_eq!(open(&disk, inline_config()).unwrap().1.store, store);
-    assert_ne!(open(&SimulatedDisk::new(3), inline_config()).unwrap().1.store, store);
+    assert_ne!(
+        open(&SimulatedDisk::new(3), inline_config())
+            .unwrap()
+            .1
+            .store,
+        store
+    );
 }
 
 #[test]
@@ -46,20 +66,31 @@ fn segment_of_other_store_is_rejected() {
     let (disk, other_disk) = (SimulatedDisk::new(4), SimulatedDisk::new(5));
     drop(open(&disk, inline_config()).unwrap());
     drop(open(&other_disk, inline_config()).unwrap());
-    disk.damage(segment(2), |bytes| *bytes = other_disk.bytes(segment(2)).unwrap());
+    disk.damage(segment(2), |bytes| {
+        *bytes = other_disk.bytes(segment(2)).unwrap()
+    });
     let error = open(&disk, inline_config()).unwrap_err();
-    assert!(matches!(error, StorageError::Foreign { field: "store", .. }), "{error}");
+    assert!(
+        matches!(error, StorageError::Foreign { field: "store", .. }),
+        "{error}"
+    );
 }
 
 #[test]
 fn second_open_fails_until_first_log_is_dropped() {
     let directory = tempfile::tempdir().unwrap();
     let log = FileLog::open(directory.path()).unwrap();
-    assert!(matches!(FileLog::open(directory.path()), Err(StorageError::Locked { .. })));
+    assert!(matches!(
+        FileLog::open(directory.path()),
+        Err(StorageError::Locked { .. })
+    ));
     drop(log);
     let mut log = FileLog::open(directory.path()).unwrap();
     log.attach(&identity()).unwrap();
-    assert!(matches!(FileLog::open(directory.path()), Err(StorageError::Locked { .. })));
+    assert!(matches!(
+        FileLog::open(directory.path()),
+        Err(StorageError::Locked { .. })
+    ));
     let reader = log.reader();
     drop(log);
     FileLog::open(directory.path()).unwrap();
@@ -70,10 +101,16 @@ fn second_open_fails_until_first_log_is_dropped() {
 fn submit_before_attach_and_second_attach_fail() {
     let disk = SimulatedDisk::new(6);
     let mut log = FileLog::open_in_with_config(disk.folder(DIRECTORY), inline_config()).unwrap();
-    assert!(matches!(log.submit(WriteSeq(1), Batch::new()), Err(StorageError::Unsupported { .. })));
+    assert!(matches!(
+        log.submit(WriteSeq(1), Batch::new()),
+        Err(StorageError::Unsupported { .. })
+    ));
     assert_eq!(disk.counts().operations, 0);
     log.attach(&identity()).unwrap();
-    assert!(matches!(log.attach(&identity()), Err(StorageError::Unsupported { .. })));
+    assert!(matches!(
+        log.attach(&identity()),
+        Err(StorageError::Unsupported { .. })
+    ));
 }
 
 #[test]
@@ -96,7 +133,11 @@ fn version_error(writer: u8, reader: u8) -> StorageError {
             bytes[at + segment_header::WRITER_VERSION_AT] = writer;
             bytes[at + segment_header::READER_VERSION_AT] = reader;
             let header = bytes[at..at + 88].to_vec();
-            put_crc(bytes, at + segment_header::CHECKSUM_AT, &[&header[..12], &header[16..]]);
+            put_crc(
+                bytes,
+                at + segment_header::CHECKSUM_AT,
+                &[&header[..12], &header[16..]],
+            );
         }
     });
     open(&disk, inline_config()).unwrap_err()
@@ -105,11 +146,33 @@ fn version_error(writer: u8, reader: u8) -> StorageError {
 #[test]
 fn newer_and_obsolete_format_versions_are_rejected() {
     let newer = version_error(7, 7);
-    assert!(matches!(newer, StorageError::Version { found: 7, supported: 6, .. }), "{newer}");
-    let older = version_error(1, 1);
-    assert!(matches!(older, StorageError::Version { found: 1, oldest: 2, .. }), "{older}");
     assert!(
-        older.to_string().ends_with("reads version 2 and later, use the version that wrote the file"),
+        matches!(
+            newer,
+            StorageError::Version {
+                found: 7,
+                supported: 6,
+                ..
+            }
+        ),
+        "{newer}"
+    );
+    let older = version_error(1, 1);
+    assert!(
+        matches!(
+            older,
+            StorageError::Version {
+                found: 1,
+                oldest: 2,
+                ..
+            }
+        ),
+        "{older}"
+    );
+    assert!(
+        older
+            .to_string()
+            .ends_with("reads version 2 and later, use the version that wrote the file"),
         "{older}"
     );
 }

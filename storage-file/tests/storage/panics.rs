@@ -47,7 +47,10 @@ fn panic_in_write_fails_log_with_cause() {
         panics.store(true, Ordering::SeqCst);
         log.submit(WriteSeq(2), put([entry(2, 1, 50)])).unwrap();
         assert_reports_panic(durable(&mut log));
-        assert!(matches!(log.submit(WriteSeq(3), put([entry(3, 1, 50)])), Err(StorageError::Poisoned)));
+        assert!(matches!(
+            log.submit(WriteSeq(3), put([entry(3, 1, 50)])),
+            Err(StorageError::Poisoned)
+        ));
         panics.store(false, Ordering::SeqCst);
         drop(log);
         // The lock is released, and the acknowledged entry is intact.
@@ -93,7 +96,10 @@ fn panic_in_preallocation_fails_log_with_cause() {
     let (mut log, panics) = open_panicking(&disk, threaded_config(), Operation::Write, ".new");
     panics.store(true, Ordering::SeqCst);
     for index in 2..1000 {
-        if log.submit(WriteSeq(index), put([entry(index, 1, 900)])).is_err() {
+        if log
+            .submit(WriteSeq(index), put([entry(index, 1, 900)]))
+            .is_err()
+        {
             break;
         }
         match durable(&mut log) {
@@ -122,6 +128,9 @@ fn dropped_snapshot_writer_removes_file_in_background() {
     // Dropping the log waits for the background jobs.
     drop(log);
     let removed_by = removed_by.lock().unwrap().clone();
-    assert!(removed_by.len() == 1 && removed_by[0] != thread::current().id(), "{removed_by:?}");
+    assert!(
+        removed_by.len() == 1 && removed_by[0] != thread::current().id(),
+        "{removed_by:?}"
+    );
     assert_eq!(snapshots::snapshot_files(&disk), 0);
 }

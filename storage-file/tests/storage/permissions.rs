@@ -19,7 +19,10 @@ fn mode(path: &Path) -> u32 {
 /// Returns `(is_directory, mode)` for everything below `directory`.
 fn modes(directory: &Path) -> BTreeSet<(bool, u32)> {
     let mut found = BTreeSet::new();
-    for path in fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+    for path in fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+    {
         found.insert((path.is_dir(), mode(&path)));
         if path.is_dir() {
             found.extend(modes(&path));
@@ -30,10 +33,15 @@ fn modes(directory: &Path) -> BTreeSet<(bool, u32)> {
 
 /// Creates a log with a snapshot.
 fn fill(path: &Path, config: FileLogConfig) {
-    let mut log = FileLog::open_with_config(path, config.segment_bytes(8 << 10).inline(true)).unwrap();
+    let mut log =
+        FileLog::open_with_config(path, config.segment_bytes(8 << 10).inline(true)).unwrap();
     log.attach(&identity()).unwrap();
     let membership = Membership::of_voters([NodeId(1)]).unwrap();
-    let mark = SnapshotMark { index: Index(1), generation: Generation::ZERO, membership };
+    let mark = SnapshotMark {
+        index: Index(1),
+        generation: Generation::ZERO,
+        membership,
+    };
     let mut writer = block_on(log.snapshots().begin(&mark)).unwrap();
     block_on(writer.append(Bytes::from_static(b"state"))).unwrap();
     block_on(writer.finish()).unwrap();
@@ -54,6 +62,9 @@ fn new_log_without_owner_only_follows_the_umask() {
     let (root, plain) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     fs::create_dir(plain.path().join("directory")).unwrap();
     fs::write(plain.path().join("file"), "").unwrap();
-    fill(&root.path().join("node/log"), FileLogConfig::default().owner_only(false));
+    fill(
+        &root.path().join("node/log"),
+        FileLogConfig::default().owner_only(false),
+    );
     assert_eq!(modes(root.path()), modes(plain.path()));
 }

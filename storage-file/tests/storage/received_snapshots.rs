@@ -13,7 +13,11 @@ const BLOCK: usize = 256 << 10;
 const LEN: usize = 2 * BLOCK + 1000;
 
 fn incoming(index: u64, store: u128, len: usize) -> IncomingSnapshot {
-    IncomingSnapshot { mark: mark(index), store: StoreId(store), len: len as u64 }
+    IncomingSnapshot {
+        mark: mark(index),
+        store: StoreId(store),
+        len: len as u64,
+    }
 }
 
 fn receive(log: &FileLog, incoming: &IncomingSnapshot) -> Box<dyn SnapshotWriter> {
@@ -21,7 +25,11 @@ fn receive(log: &FileLog, incoming: &IncomingSnapshot) -> Box<dyn SnapshotWriter
 }
 
 /// Appends `content` from the writer's current length up to the offset `upto`.
-fn append(writer: &mut dyn SnapshotWriter, content: &[u8], upto: usize) -> Result<(), StorageError> {
+fn append(
+    writer: &mut dyn SnapshotWriter,
+    content: &[u8],
+    upto: usize,
+) -> Result<(), StorageError> {
     while (writer.len() as usize) < upto {
         let from = writer.len() as usize;
         let chunk = Bytes::copy_from_slice(&content[from..upto.min(from + 100_000)]);
@@ -31,7 +39,12 @@ fn append(writer: &mut dyn SnapshotWriter, content: &[u8], upto: usize) -> Resul
 }
 
 /// Returns a disk whose log was closed after receiving the first `upto` bytes of a snapshot.
-fn partly_received(seed: u64, incoming: &IncomingSnapshot, content: &[u8], upto: usize) -> SimulatedDisk {
+fn partly_received(
+    seed: u64,
+    incoming: &IncomingSnapshot,
+    content: &[u8],
+    upto: usize,
+) -> SimulatedDisk {
     let (disk, log) = new_log(seed, inline_config());
     let mut writer = receive(&log, incoming);
     append(&mut *writer, content, upto).unwrap();
@@ -47,16 +60,23 @@ fn receive_rest(log: &FileLog, incoming: &IncomingSnapshot, content: &[u8]) -> u
     block_on(writer.finish()).unwrap();
     let reader = latest(log).unwrap().unwrap();
     assert_eq!(*reader.mark(), incoming.mark);
-    assert!(read(&*reader).unwrap() == content, "{resumed_at} bytes were resumed, and the snapshot is wrong");
+    assert!(
+        read(&*reader).unwrap() == content,
+        "{resumed_at} bytes were resumed, and the snapshot is wrong"
+    );
     resumed_at
 }
 
 #[test]
 fn transfer_after_kill_resumes_at_last_block() {
     let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
-    for (received, resumed_bytes) in
-        [(0, 0), (1000, 0), (BLOCK, BLOCK), (LEN - 1, 2 * BLOCK), (LEN, 2 * BLOCK)]
-    {
+    for (received, resumed_bytes) in [
+        (0, 0),
+        (1000, 0),
+        (BLOCK, BLOCK),
+        (LEN - 1, 2 * BLOCK),
+        (LEN, 2 * BLOCK),
+    ] {
         for config in [inline_config(), threaded_config()] {
             let (disk, log) = new_log(1, config);
             let mut writer = receive(&log, &incoming);
@@ -64,7 +84,10 @@ fn transfer_after_kill_resumes_at_last_block() {
             disk.kill();
             drop((writer, log));
             let (log, _) = open(&disk, config).unwrap();
-            assert!(latest(&log).unwrap().is_none(), "a partial snapshot must not be visible");
+            assert!(
+                latest(&log).unwrap().is_none(),
+                "a partial snapshot must not be visible"
+            );
             assert_eq!(receive_rest(&log, &incoming, &bytes), resumed_bytes);
             assert_eq!(snapshot_files(&disk), 1);
         }
@@ -128,10 +151,15 @@ fn transfer_after_power_loss_yields_correct_bytes() {
 fn damaged_partial_snapshot_resumes_before_damage() {
     let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
     let disk = partly_received(3, &incoming, &bytes, LEN);
-    let name = disk.names(format!("{DIRECTORY}/snapshots")).into_iter().find(|name| name.contains(".part"));
+    let name = disk
+        .names(format!("{DIRECTORY}/snapshots"))
+        .into_iter()
+        .find(|name| name.contains(".part"));
     let path = format!("{DIRECTORY}/snapshots/{}", name.unwrap());
-    let (size, header) =
-        (disk.bytes(&path).unwrap().len(), disk.bytes(&path).unwrap().len() - 2 * (BLOCK + 8));
+    let (size, header) = (
+        disk.bytes(&path).unwrap().len(),
+        disk.bytes(&path).unwrap().len() - 2 * (BLOCK + 8),
+    );
     let offsets = (0..header + 16).chain([header + BLOCK, header + BLOCK + 8, size - 1]);
     for at in offsets {
         let damaged = disk.fork(at as u64);
@@ -139,31 +167,54 @@ fn damaged_partial_snapshot_resumes_before_damage() {
         let (log, _) = open(&damaged, inline_config()).unwrap();
         let resumed_at = receive_rest(&log, &incoming, &bytes);
         // A damaged header invalidates the whole file: the header is verified as a whole, and its salt seeds all blocks.
-        let intact_bytes = if at < header { 0 } else { (at - header) / (BLOCK + 8) * BLOCK };
+        let intact_bytes = if at < header {
+            0
+        } else {
+            (at - header) / (BLOCK + 8) * BLOCK
+        };
         assert_eq!(resumed_at, intact_bytes, "damaged at {at}");
     }
-    for (cut, intact_bytes) in [(0, 0), (header - 1, 0), (header + BLOCK + 7, 0), (header + BLOCK + 8, BLOCK)]
-    {
+    for (cut, intact_bytes) in [
+        (0, 0),
+        (header - 1, 0),
+        (header + BLOCK + 7, 0),
+        (header + BLOCK + 8, BLOCK),
+    ] {
         let damaged = disk.fork(cut as u64);
         damaged.damage(&path, |bytes| bytes.truncate(cut));
         let (log, _) = open(&damaged, inline_config()).unwrap();
-        assert_eq!(receive_rest(&log, &incoming, &bytes), intact_bytes, "cut at {cut}");
+        assert_eq!(
+            receive_rest(&log, &incoming, &bytes),
+            intact_bytes,
+            "cut at {cut}"
+        );
     }
     let longer = disk.fork(1);
     longer.damage(&path, |bytes| bytes.resize(bytes.len() + (1 << 20), 7));
     let (log, _) = open(&longer, inline_config()).unwrap();
-    assert_eq!(receive_rest(&log, &incoming, &bytes), 2 * BLOCK, "trailing bytes are truncated");
+    assert_eq!(
+        receive_rest(&log, &incoming, &bytes),
+        2 * BLOCK,
+        "trailing bytes are truncated"
+    );
 }
 
 #[test]
 fn different_snapshot_replaces_partial_file() {
     let bytes = content(9, LEN);
-    let others = [incoming(10, 7, LEN), incoming(9, 7, LEN - 1), incoming(8, 7, LEN)];
+    let others = [
+        incoming(10, 7, LEN),
+        incoming(9, 7, LEN - 1),
+        incoming(8, 7, LEN),
+    ];
     for other in others {
         let (disk, log) = new_log(4, inline_config());
         append(&mut *receive(&log, &incoming(9, 7, LEN)), &bytes, BLOCK).unwrap();
         assert_eq!(snapshot_files(&disk), 1, "the partial file is kept");
-        assert_eq!(receive_rest(&log, &other, &content(5, other.len as usize)), 0);
+        assert_eq!(
+            receive_rest(&log, &other, &content(5, other.len as usize)),
+            0
+        );
         assert_eq!(snapshot_files(&disk), 1);
     }
     // Transfers from 2 senders use separate files, because their bytes may differ.
@@ -175,7 +226,11 @@ fn different_snapshot_replaces_partial_file() {
     assert_eq!(snapshot_files(&disk), 2);
     drop(second);
     assert_eq!(receive_rest(&log, &incoming(9, 7, LEN), &bytes), BLOCK);
-    assert_eq!(snapshot_files(&disk), 1, "the obsolete partial file is removed");
+    assert_eq!(
+        snapshot_files(&disk),
+        1,
+        "the obsolete partial file is removed"
+    );
 }
 
 /// A transfer in progress is not disturbed by the removal of its file.
@@ -186,7 +241,11 @@ fn partial_snapshot_is_removed_once_local_snapshot_is_as_new() {
         let (disk, log) = new_log(8, inline_config());
         append(&mut *receive(&log, &incoming(9, 7, LEN)), &bytes, BLOCK).unwrap();
         crate::snapshots::write(&log, local_index, b"own").unwrap();
-        assert_eq!(snapshot_files(&disk), left, "a local snapshot of entry {local_index}");
+        assert_eq!(
+            snapshot_files(&disk),
+            left,
+            "a local snapshot of entry {local_index}"
+        );
     }
     let (disk, log) = new_log(9, inline_config());
     let mut in_flight = receive(&log, &incoming(9, 7, LEN));
@@ -205,7 +264,10 @@ fn transfer_after_write_error_starts_over() {
     for after in 1..6 {
         let (disk, log) = new_log(6, inline_config());
         let at = disk.counts().operations + after;
-        disk.set_faults(Faults { fail_at: Some((at, std::io::ErrorKind::Other)), ..Faults::default() });
+        disk.set_faults(Faults {
+            fail_at: Some((at, std::io::ErrorKind::Other)),
+            ..Faults::default()
+        });
         let attempt = || {
             let mut writer = block_on(log.snapshots().receive(&incoming))?;
             append(&mut *writer, &bytes, LEN)?;
@@ -213,7 +275,11 @@ fn transfer_after_write_error_starts_over() {
         };
         assert!(attempt().is_err(), "operation {after}");
         disk.set_faults(Faults::default());
-        assert_eq!(receive_rest(&log, &incoming, &bytes), 0, "operation {after}");
+        assert_eq!(
+            receive_rest(&log, &incoming, &bytes),
+            0,
+            "operation {after}"
+        );
         disk.crash();
         drop(log);
         let (log, _) = open(&disk, inline_config()).unwrap();

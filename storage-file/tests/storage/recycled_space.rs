@@ -35,7 +35,12 @@ impl FullDisk {
     /// Creates an empty log on a disk without a space limit.
     fn unfilled() -> Self {
         let (disk, plan, log) = new_faulty_log(1, inline_config());
-        Self { disk, plan, log, batches: Vec::new() }
+        Self {
+            disk,
+            plan,
+            log,
+            batches: Vec::new(),
+        }
     }
 
     fn submit(&mut self, batch: Batch) {
@@ -48,14 +53,21 @@ impl FullDisk {
 
     /// Returns the names of the recycled files, oldest first.
     fn recycled_files(&self) -> Vec<String> {
-        self.disk.names(DIRECTORY).into_iter().filter(|name| name.ends_with(".recycled.new")).collect()
+        self.disk
+            .names(DIRECTORY)
+            .into_iter()
+            .filter(|name| name.ends_with(".recycled.new"))
+            .collect()
     }
 }
 
 #[test]
 fn snapshot_on_full_disk_durably_deletes_oldest_recycled_files() {
     let mut full = FullDisk::new();
-    let (recycled, syncs) = (full.recycled_files(), full.plan.count(Operation::FolderSync));
+    let (recycled, syncs) = (
+        full.recycled_files(),
+        full.plan.count(Operation::FolderSync),
+    );
     let content = snapshots::content(1, 20_000);
     snapshots::write(&full.log, 1, &content).unwrap();
     assert_eq!(full.recycled_files(), recycled[3..]);
@@ -74,7 +86,10 @@ fn snapshot_on_full_disk_durably_deletes_oldest_recycled_files() {
 fn snapshot_larger_than_recycled_space_fails_without_harm() {
     let mut full = FullDisk::new();
     let failed = snapshots::write(&full.log, 1, &snapshots::content(1, 40_000));
-    assert!(matches!(failed, Err(StorageError::Full { .. })), "{failed:?}");
+    assert!(
+        matches!(failed, Err(StorageError::Full { .. })),
+        "{failed:?}"
+    );
     assert!(full.recycled_files().is_empty() && snapshots::snapshot_files(&full.disk) == 0);
     snapshots::write(&full.log, 1, &snapshots::content(1, 30_000))
         .expect("the freed space suffices for the next snapshot");
@@ -85,9 +100,13 @@ fn snapshot_larger_than_recycled_space_fails_without_harm() {
 fn recycled_file_stays_in_pool_after_failed_deletion() {
     let full = FullDisk::new();
     let recycled = full.recycled_files();
-    full.plan.fail(Operation::Name, 2, Failure::Error(ErrorKind::Other));
+    full.plan
+        .fail(Operation::Name, 2, Failure::Error(ErrorKind::Other));
     let failed = snapshots::write(&full.log, 1, b"its creation is the first change of a name");
-    assert!(matches!(failed, Err(StorageError::Full { .. })), "{failed:?}");
+    assert!(
+        matches!(failed, Err(StorageError::Full { .. })),
+        "{failed:?}"
+    );
     assert_eq!(full.recycled_files(), recycled);
     snapshots::write(&full.log, 1, b"small").unwrap();
     assert_eq!(full.recycled_files(), recycled[1..]);
@@ -98,12 +117,19 @@ fn recycled_file_stays_in_pool_after_failed_deletion() {
 fn snapshot_sync_on_full_disk_is_not_retried_but_frees_space() {
     let full = FullDisk::new();
     let (recycled, syncs) = (full.recycled_files(), full.plan.count(Operation::Sync));
-    full.plan.fail(Operation::Sync, 1, Failure::Error(ErrorKind::StorageFull));
+    full.plan
+        .fail(Operation::Sync, 1, Failure::Error(ErrorKind::StorageFull));
     full.plan.set_room(Some(1000));
     let failed = snapshots::write(&full.log, 1, b"small");
-    assert!(matches!(failed, Err(StorageError::Full { .. })), "{failed:?}");
+    assert!(
+        matches!(failed, Err(StorageError::Full { .. })),
+        "{failed:?}"
+    );
     assert_eq!(
-        (full.recycled_files(), full.plan.count(Operation::Sync) - syncs),
+        (
+            full.recycled_files(),
+            full.plan.count(Operation::Sync) - syncs
+        ),
         (recycled[1..].to_vec(), 1)
     );
     snapshots::write(&full.log, 1, &snapshots::content(1, 8000)).unwrap();
@@ -113,14 +139,21 @@ fn snapshot_sync_on_full_disk_is_not_retried_but_frees_space() {
 #[test]
 fn power_loss_while_deleting_recycled_files_keeps_log_intact() {
     for power_off_at in 1.. {
-        let FullDisk { disk, log, batches, .. } = FullDisk::new();
+        let FullDisk {
+            disk, log, batches, ..
+        } = FullDisk::new();
         let at = power_fails_in(&disk, power_off_at);
         let finished = snapshots::write(&log, 1, &snapshots::content(1, 30_000)).is_ok();
         let done = disk.counts().operations < at;
         drop(log);
         disk.crash();
         assert_holds(&disk, &batches, batches.len(), power_off_at);
-        assert!(!finished || snapshots::latest(&open(&disk, inline_config()).unwrap().0).unwrap().is_some());
+        assert!(
+            !finished
+                || snapshots::latest(&open(&disk, inline_config()).unwrap().0)
+                    .unwrap()
+                    .is_some()
+        );
         if done {
             break;
         }
@@ -131,16 +164,26 @@ fn power_loss_while_deleting_recycled_files_keeps_log_intact() {
 #[test]
 fn oversized_batch_takes_space_of_recycled_files() {
     let mut full = FullDisk::new();
-    full.log.submit(WriteSeq(62), put([entry(61, 1, 20_000)])).unwrap();
-    let polled: Vec<_> = (0..6).map(|_| poll(&mut full.log)).filter(Poll::is_ready).collect();
-    assert!(matches!(polled[..], [Poll::Ready(Ok(WriteSeq(62)))]), "{polled:?} {:?}", full.recycled_files());
+    full.log
+        .submit(WriteSeq(62), put([entry(61, 1, 20_000)]))
+        .unwrap();
+    let polled: Vec<_> = (0..6)
+        .map(|_| poll(&mut full.log))
+        .filter(Poll::is_ready)
+        .collect();
+    assert!(
+        matches!(polled[..], [Poll::Ready(Ok(WriteSeq(62)))]),
+        "{polled:?} {:?}",
+        full.recycled_files()
+    );
 }
 
 #[test]
 fn recycled_file_rename_on_full_disk_is_retried() {
     let mut full = FullDisk::new();
     let recycled = full.recycled_files();
-    full.plan.fail(Operation::Name, 1, Failure::Error(ErrorKind::StorageFull));
+    full.plan
+        .fail(Operation::Name, 1, Failure::Error(ErrorKind::StorageFull));
     let mut last = 60;
     while full.log.room() == DiskSpace::Ample {
         last += 1;
@@ -157,13 +200,17 @@ fn recycled_file_rename_on_full_disk_is_retried() {
 fn half_recycled_file_is_deleted_at_next_compaction() {
     let mut full = FullDisk::unfilled();
     (1..=60).for_each(|index| full.submit(put([entry(index, 1, 500)])));
-    full.plan.fail(Operation::FolderSync, 1, Failure::Error(ErrorKind::Other));
+    full.plan
+        .fail(Operation::FolderSync, 1, Failure::Error(ErrorKind::Other));
     full.compact(30);
     let cut_short = full.recycled_files();
     assert_eq!(cut_short.len(), 1);
     full.compact(50);
     let recycled = full.recycled_files();
-    assert!(recycled.len() == 4 && !recycled.contains(&cut_short[0]), "{cut_short:?} {recycled:?}");
+    assert!(
+        recycled.len() == 4 && !recycled.contains(&cut_short[0]),
+        "{cut_short:?} {recycled:?}"
+    );
 }
 
 /// Nothing is submitted while the node rejects requests, so no batch wakes the writer thread.
@@ -181,7 +228,9 @@ fn idle_log_reports_freed_space_after_late_full_disk() {
     // Let the writer thread write the end marker and go to sleep. If the thread is slower, the test only covers less.
     std::thread::sleep(Duration::from_millis(200));
     let wait_for = |is_ample: bool| {
-        eventually_blocking("the disk space changes", || (log.room() == DiskSpace::Ample) == is_ample);
+        eventually_blocking("the disk space changes", || {
+            (log.room() == DiskSpace::Ample) == is_ample
+        });
     };
     plan.set_room(Some(0));
     drop(release);

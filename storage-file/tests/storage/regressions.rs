@@ -20,8 +20,14 @@ fn segment_with_zeroed_header_page_is_rejected() {
     write_entries(&mut open(&disk, inline_config()).unwrap().0, 1..=3, 40);
     disk.damage(segment(2), |bytes| bytes[..4096].fill(0));
     let error = open(&disk, inline_config()).unwrap_err();
-    assert!(matches!(&error, StorageError::Corrupt { file, .. } if *file == segment(2)), "{error}");
-    assert!(error.to_string().contains("its header is zeroed"), "{error}");
+    assert!(
+        matches!(&error, StorageError::Corrupt { file, .. } if *file == segment(2)),
+        "{error}"
+    );
+    assert!(
+        error.to_string().contains("its header is zeroed"),
+        "{error}"
+    );
 }
 
 /// No manifest lists the segments, so the seal (a marker at the end) of the previous segment must reveal the loss.
@@ -30,7 +36,9 @@ fn missing_last_segment_is_rejected() {
     let disk = SimulatedDisk::new(2);
     write_entries(&mut open(&disk, inline_config()).unwrap().0, 1..=30, 500);
     for path in segments(&disk).iter().rev().take(2) {
-        disk.folder(DIRECTORY).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
+        disk.folder(DIRECTORY)
+            .remove(path.file_name().unwrap().to_str().unwrap())
+            .unwrap();
     }
     let error = open(&disk, inline_config()).unwrap_err();
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
@@ -51,7 +59,10 @@ fn extended_segment_truncated_anywhere_is_rejected() {
         let copy = disk.fork(len as u64);
         copy.damage(&path, |bytes| bytes.truncate(len));
         let error = open(&copy, inline_config()).unwrap_err();
-        assert!(matches!(&error, StorageError::Corrupt { file, .. } if *file == path), "{len}: {error}");
+        assert!(
+            matches!(&error, StorageError::Corrupt { file, .. } if *file == path),
+            "{len}: {error}"
+        );
     }
 }
 
@@ -69,10 +80,15 @@ fn log_without_end_marker_is_reported() {
             let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
             bytes[end / 512 * 512..=end].fill(0);
         });
-        let Ok((log, recovered)) = open(&disk, inline_config()) else { continue };
+        let Ok((log, recovered)) = open(&disk, inline_config()) else {
+            continue;
+        };
         let recovered_count = read_all(&log).unwrap().len() as u64;
         lost += u64::from(recovered_count < count);
-        assert!(recovered_count == count || !recovered.notes.is_empty(), "{recovered_count} of {count}");
+        assert!(
+            recovered_count == count || !recovered.notes.is_empty(),
+            "{recovered_count} of {count}"
+        );
         // At most the last batch is lost, because each other batch is confirmed from another sector.
         assert!(recovered_count + 1 >= count, "{recovered_count} of {count}");
     }
@@ -105,7 +121,13 @@ fn unsafe_truncate_of_compacted_log_keeps_entries_after_snapshot() {
         let (mut log, recovered) = open(&disk, inline_config()).unwrap();
         write_entries(&mut log, 1..=69, 500);
         crate::snapshots::write(&log, 30, b"a state").unwrap();
-        write(&mut log, 70, [Op::Put(entry(70, 1, 500)), compact(30, 1)].into_iter().collect());
+        write(
+            &mut log,
+            70,
+            [Op::Put(entry(70, 1, 500)), compact(30, 1)]
+                .into_iter()
+                .collect(),
+        );
         write_entries(&mut log, 71..=80, 500);
         drop(log);
         let segments = segments(&disk);
@@ -119,10 +141,22 @@ fn unsafe_truncate_of_compacted_log_keeps_entries_after_snapshot() {
         }
         let (log, recovered) =
             open(&disk, confirmed).unwrap_or_else(|error| panic!("{power_off_at}: {error}"));
-        let read: Vec<u64> = read_all(&log).unwrap().iter().map(|entry| entry.index.0).collect();
-        assert_eq!(read, [31, 32, 33, 34], "{power_off_at}: {:?}", recovered.notes);
+        let read: Vec<u64> = read_all(&log)
+            .unwrap()
+            .iter()
+            .map(|entry| entry.index.0)
+            .collect();
+        assert_eq!(
+            read,
+            [31, 32, 33, 34],
+            "{power_off_at}: {:?}",
+            recovered.notes
+        );
         drop(log);
-        assert_eq!(open(&disk, inline_config()).unwrap().1.outline.last(), Index(34));
+        assert_eq!(
+            open(&disk, inline_config()).unwrap().1.outline.last(),
+            Index(34)
+        );
     }
 }
 
@@ -136,11 +170,16 @@ fn snapshot_replacing_missing_segments_is_recorded_in_log() {
     disk.kill();
     drop(log);
     for path in &segments(&disk)[..4] {
-        disk.folder(DIRECTORY).remove(path.file_name().unwrap().to_str().unwrap()).unwrap();
+        disk.folder(DIRECTORY)
+            .remove(path.file_name().unwrap().to_str().unwrap())
+            .unwrap();
     }
     let config = inline_config().segment_bytes(64 << 10);
     let confirmed = config.confirmed(RecoveryMode::UnsafeTruncate(recovered.store));
-    assert_eq!(open(&disk, confirmed).unwrap().1.outline.compacted, Index(40));
+    assert_eq!(
+        open(&disk, confirmed).unwrap().1.outline.compacted,
+        Index(40)
+    );
     assert_eq!(open(&disk, config).unwrap().1.outline.compacted, Index(40));
 }
 
@@ -158,7 +197,9 @@ fn undecodable_batch_with_valid_checksums_is_not_truncated() {
         ("flags of large entries", large, flags),
     ] {
         let (disk, mut log) = new_log(18, inline_config());
-        let later_entries = (2..).zip(sizes).map(|(index, bytes)| entry(index, 1, *bytes));
+        let later_entries = (2..)
+            .zip(sizes)
+            .map(|(index, bytes)| entry(index, 1, *bytes));
         write_entries(&mut log, 1..=1, 40);
         write(&mut log, 2, put(later_entries));
         disk.kill();
@@ -170,12 +211,21 @@ fn undecodable_batch_with_valid_checksums_is_not_truncated() {
             bytes[second + 48 + at] = to;
             fix_checksums(bytes);
         });
-        let refusal =
-            open(&disk, inline_config()).map(|(_, recovered)| recovered.notes).unwrap_err().to_string();
-        assert!(refusal.contains("all its checksums are right"), "{what}: {refusal}");
+        let refusal = open(&disk, inline_config())
+            .map(|(_, recovered)| recovered.notes)
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refusal.contains("all its checksums are right"),
+            "{what}: {refusal}"
+        );
         // Quarantine must not apply: after a downgrade, every node of a cluster may have such a log.
         let quarantine = inline_config().confirmed(RecoveryMode::Quarantine);
-        assert_eq!(open(&disk, quarantine).map(drop).unwrap_err().to_string(), refusal, "{what}");
+        assert_eq!(
+            open(&disk, quarantine).map(drop).unwrap_err().to_string(),
+            refusal,
+            "{what}"
+        );
     }
 }
 
@@ -183,11 +233,24 @@ fn undecodable_batch_with_valid_checksums_is_not_truncated() {
 #[test]
 fn unrecoverable_entry_is_not_acknowledged() {
     let large = Bytes::from(vec![7; (64 << 20) + 1]);
-    for (index, flags, body) in [(1, 0, large), (1, 1, Bytes::new()), (u64::MAX, 0, Bytes::new())] {
+    for (index, flags, body) in [
+        (1, 0, large),
+        (1, 1, Bytes::new()),
+        (u64::MAX, 0, Bytes::new()),
+    ] {
         let (_, mut log) = new_log(15, inline_config());
-        let mut entry = Entry::new(EntryKind::Digest, 0, ProposalId::default(), LogTime(1), body);
+        let mut entry = Entry::new(
+            EntryKind::Digest,
+            0,
+            ProposalId::default(),
+            LogTime(1),
+            body,
+        );
         (entry.index, entry.flags) = (Index(index), flags);
-        assert!(matches!(log.submit(WriteSeq(1), put([entry])), Err(StorageError::Poisoned)));
+        assert!(matches!(
+            log.submit(WriteSeq(1), put([entry])),
+            Err(StorageError::Poisoned)
+        ));
         assert!(durable(&mut log).is_err());
     }
 }
@@ -235,11 +298,17 @@ fn small_entry_corrupted_in_memory_triggers_quarantine() {
     let (disk, store) = log_with_corrupted_entry(40);
     let (log, _) = open(&disk, inline_config()).unwrap();
     let refusal = read_all(&log).unwrap_err().to_string();
-    assert!(refusal.contains("quorate log quarantine") && refusal.contains(&store.to_string()), "{refusal}");
+    assert!(
+        refusal.contains("quorate log quarantine") && refusal.contains(&store.to_string()),
+        "{refusal}"
+    );
     drop(log);
     let confirmed = RecoveryMode::Quarantine;
     let (_, replacement) = open(&disk, inline_config().confirmed(confirmed)).unwrap();
-    assert_ne!(replacement.store, store, "the unreadable log was not set aside: {refusal}");
+    assert_ne!(
+        replacement.store, store,
+        "the unreadable log was not set aside: {refusal}"
+    );
 }
 
 /// The entries in the damaged operation cannot be identified, so the message says "at least" for the intact entries.
@@ -251,7 +320,10 @@ fn damage_error_gives_entry_range_as_lower_bound() {
     drop(log);
     disk.damage(segment(2), |bytes| bytes[4096 + 48 + 20] ^= 1);
     let error = open(&disk, config).unwrap_err().to_string();
-    assert!(error.contains("the batch held at least entries 680 to 2000"), "{error}");
+    assert!(
+        error.contains("the batch held at least entries 680 to 2000"),
+        "{error}"
+    );
 }
 
 /// The next batch number must not be derived from that header, because the number would be invalid.
@@ -273,5 +345,8 @@ fn torn_header_with_maximum_batch_number_is_ignored() {
     let (mut log, _) = open(&disk, inline_config()).unwrap();
     write_entries(&mut log, 2..=2, 40);
     drop(log);
-    assert_eq!(open(&disk, inline_config()).unwrap().1.outline.last(), Index(2));
+    assert_eq!(
+        open(&disk, inline_config()).unwrap().1.outline.last(),
+        Index(2)
+    );
 }

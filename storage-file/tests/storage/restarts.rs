@@ -22,7 +22,10 @@ fn restarts_do_not_accumulate_files() {
     let mut written = 0;
     for start in 1..=300_u64 {
         let (mut log, recovered) = open(&disk, config).unwrap();
-        assert_eq!(check(&log, &recovered, &batches, batches.len()), Ok(batches.len()));
+        assert_eq!(
+            check(&log, &recovered, &batches, batches.len()),
+            Ok(batches.len())
+        );
         let mut batch = put([entry(start, start, 20)]);
         batch.push(hard_state(start));
         written += 200;
@@ -56,8 +59,14 @@ fn log_with_many_segments_keeps_few_files_open() {
     // Write as many segments again.
     write_entries(&mut log, 401..=800, 900);
     let open = plan.open_files();
-    assert!(segments > 80 && open < 30, "{open} files are open, of {segments} segments and as many new ones");
-    assert_eq!(read(&log, Index(1)..Index(801), usize::MAX).unwrap().len(), 800);
+    assert!(
+        segments > 80 && open < 30,
+        "{open} files are open, of {segments} segments and as many new ones"
+    );
+    assert_eq!(
+        read(&log, Index(1)..Index(801), usize::MAX).unwrap().len(),
+        800
+    );
 }
 
 /// A node reads its newest snapshot during startup.
@@ -78,7 +87,11 @@ fn start_does_not_wait_for_preallocation() {
     let found = found.recv_timeout(Duration::from_secs(20));
     write_entries(&mut log, 1..=1, 50);
     drop(release);
-    assert_eq!(found, Ok(true), "a snapshot lookup must not wait for the preallocation");
+    assert_eq!(
+        found,
+        Ok(true),
+        "a snapshot lookup must not wait for the preallocation"
+    );
 }
 
 /// The next segment is also the log's space reserve, so even an idle log must preallocate it.
@@ -87,7 +100,9 @@ fn idle_log_preallocates_only_after_startup_phase() {
     let began = Instant::now();
     let (disk, mut log) = new_log(35, threaded_config().segment_bytes(16 << 20));
     write_entries(&mut log, 1..=1, 50);
-    eventually_blocking("the next segment is filled", || segments(&disk).contains(&segment(3)));
+    eventually_blocking("the next segment is filled", || {
+        segments(&disk).contains(&segment(3))
+    });
     assert!(
         began.elapsed() >= Duration::from_millis(500),
         "the next segment was filled during the startup phase"
@@ -118,11 +133,20 @@ fn start_renews_copy_guard_immediately() {
 #[test]
 fn vote_survives_segment_with_torn_checkpoint() {
     let (disk, mut log) = new_log(36, inline_config());
-    write(&mut log, 1, [hard_state(7), consensus_api::Op::Put(entry(1, 1, 2000))].into_iter().collect());
+    write(
+        &mut log,
+        1,
+        [hard_state(7), consensus_api::Op::Put(entry(1, 1, 2000))]
+            .into_iter()
+            .collect(),
+    );
     write_entries(&mut log, 2..=2, 2000);
     disk.kill();
     drop(log);
-    assert!(disk.bytes(segment(3)).unwrap().starts_with(b"QRMWAL"), "the second entry began a segment");
+    assert!(
+        disk.bytes(segment(3)).unwrap().starts_with(b"QRMWAL"),
+        "the second entry began a segment"
+    );
     disk.damage(segment(3), |bytes| bytes[4096..].fill(0));
     let (mut log, recovered) = open(&disk, inline_config()).unwrap();
     assert_eq!(recovered.outline.last(), Index(1));
@@ -132,7 +156,12 @@ fn vote_survives_segment_with_torn_checkpoint() {
     drop(log);
     assert!(disk.bytes(segment(2)).is_none());
     assert_eq!(
-        open(&disk, inline_config()).unwrap().1.outline.hard_state.as_deref(),
+        open(&disk, inline_config())
+            .unwrap()
+            .1
+            .outline
+            .hard_state
+            .as_deref(),
         Some(&7_u64.to_le_bytes()[..])
     );
 }

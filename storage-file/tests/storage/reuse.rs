@@ -14,7 +14,10 @@ use crate::crashes::{Observed, run_incarnation};
 use crate::harness::*;
 
 fn seeds() -> u64 {
-    std::env::var("QUORATE_REUSE_SEEDS").ok().and_then(|seeds| seeds.parse().ok()).unwrap_or(1)
+    std::env::var("QUORATE_REUSE_SEEDS")
+        .ok()
+        .and_then(|seeds| seeds.parse().ok())
+        .unwrap_or(1)
 }
 
 /// Generates batches that compact recent entries, so that each segment is soon recycled.
@@ -47,19 +50,32 @@ fn compacting_batches(seed: u64, count: usize) -> Vec<Batch> {
 }
 
 /// Runs 4 incarnations, each ended by a power failure or a kill. The first incarnation ends at the operation `first_ends_at`.
-fn run_incarnations(seed: u64, batches: &[Batch], first_ends_at: u64, with_errors: bool) -> Observed {
+fn run_incarnations(
+    seed: u64,
+    batches: &[Batch],
+    first_ends_at: u64,
+    with_errors: bool,
+) -> Observed {
     const ERRORS: [ErrorKind; 2] = [ErrorKind::Other, ErrorKind::StorageFull];
     let disk = SimulatedDisk::new(seed << 32 | first_ends_at);
     let mut prng = Prng(seed ^ first_ends_at << 8);
     let mut observed = Observed::default();
     for incarnation in 0..4 {
         let began = disk.counts().operations;
-        let ends_at = if incarnation == 0 { first_ends_at } else { began + 1 + prng.below(300) };
+        let ends_at = if incarnation == 0 {
+            first_ends_at
+        } else {
+            began + 1 + prng.below(300)
+        };
         let error = ERRORS[prng.below(2) as usize];
         // Sometimes fail an operation shortly before the power failure.
         let fails_at = ends_at.saturating_sub(1 + prng.below(12)).max(began + 1);
         let fail_at = (with_errors && prng.below(3) > 0).then_some((fails_at, error));
-        disk.set_faults(Faults { power_off_at: Some(ends_at), fail_at, ..Faults::default() });
+        disk.set_faults(Faults {
+            power_off_at: Some(ends_at),
+            fail_at,
+            ..Faults::default()
+        });
         run_incarnation(&disk, batches, &mut observed, &mut prng);
         if incarnation < 3 && prng.below(4) == 0 {
             disk.kill();
@@ -103,7 +119,9 @@ fn recycled_segment_hides_old_data_after_io_error_and_power_loss() {
 #[ignore = "takes long"]
 fn segment_with_unsynced_removal_is_not_overwritten() {
     let mut batches: Vec<Batch> = (1..80).map(|index| put([entry(index, 1, 500)])).collect();
-    (41..80).step_by(10).for_each(|index| batches[index - 1].push(compact(index as u64 - 10, 1)));
+    (41..80)
+        .step_by(10)
+        .for_each(|index| batches[index - 1].push(compact(index as u64 - 10, 1)));
     for failed in 1..30 {
         for power_off in 1..40 {
             let (disk, mut log) = new_log(failed << 8 | power_off, inline_config());
@@ -111,11 +129,20 @@ fn segment_with_unsynced_removal_is_not_overwritten() {
             let began = disk.counts().operations;
             let fail_at = Some((began + failed, ErrorKind::Other));
             let power_off_at = Some(began + failed + power_off);
-            disk.set_faults(Faults { fail_at, power_off_at, ..Faults::default() });
+            disk.set_faults(Faults {
+                fail_at,
+                power_off_at,
+                ..Faults::default()
+            });
             let (acked, _) = write_each(&mut log, 41, &batches[40..]);
             drop(log);
             disk.crash();
-            assert_holds(&disk, &batches, acked.max(40), format_args!("failed {failed}, power {power_off}"));
+            assert_holds(
+                &disk,
+                &batches,
+                acked.max(40),
+                format_args!("failed {failed}, power {power_off}"),
+            );
         }
     }
 }
@@ -132,17 +159,33 @@ impl Reused {
         let (disk, mut log) = new_log(8, inline_config());
         let mut batches = Vec::new();
         for index in 1..=60 {
-            write_next(&mut log, &mut batches, put([entry(index, 1, 300 + index as usize)]));
+            write_next(
+                &mut log,
+                &mut batches,
+                put([entry(index, 1, 300 + index as usize)]),
+            );
         }
-        let earlier = segments(&disk).iter().skip(2).map(|path| disk.bytes(path).unwrap()).collect();
-        write_next(&mut log, &mut batches, [compact(59, 1)].into_iter().collect());
+        let earlier = segments(&disk)
+            .iter()
+            .skip(2)
+            .map(|path| disk.bytes(path).unwrap())
+            .collect();
+        write_next(
+            &mut log,
+            &mut batches,
+            [compact(59, 1)].into_iter().collect(),
+        );
         for index in 61..=80 {
             write_next(&mut log, &mut batches, put([entry(index, 1, 300)]));
         }
         if !is_closed {
             disk.kill();
         }
-        Self { disk, batches, earlier }
+        Self {
+            disk,
+            batches,
+            earlier,
+        }
     }
 }
 
@@ -153,14 +196,25 @@ fn open_warns_after_kill_but_not_after_close() {
     for is_closed in [true, false] {
         let (disk, mut log) = new_log(9, config);
         write_entries(&mut log, 1..=299, 500);
-        write(&mut log, 300, [Op::Put(entry(300, 1, 500)), compact(299, 1)].into_iter().collect());
+        write(
+            &mut log,
+            300,
+            [Op::Put(entry(300, 1, 500)), compact(299, 1)]
+                .into_iter()
+                .collect(),
+        );
         write_entries(&mut log, 301..=440, 500);
         if !is_closed {
             disk.kill();
         }
         drop(log);
         let (_, recovered) = open(&disk, config).unwrap();
-        assert_eq!(recovered.notes.is_empty(), is_closed, "{:?}", recovered.notes);
+        assert_eq!(
+            recovered.notes.is_empty(),
+            is_closed,
+            "{:?}",
+            recovered.notes
+        );
     }
 }
 
@@ -177,12 +231,21 @@ fn first_write_to_recycled_page_covers_whole_page() {
             batch.push(compact(299, 1));
         }
         write(&mut log, index, batch);
-        let mut files = segments(&disk).into_iter().map(|path| disk.bytes(&path).unwrap());
+        let mut files = segments(&disk)
+            .into_iter()
+            .map(|path| disk.bytes(&path).unwrap());
         let file = files.rfind(|file| file.starts_with(b"QRMWAL")).unwrap();
         let payload = vec![index as u8 | 1; bytes];
-        let end = file.windows(bytes).rposition(|found| found == payload).unwrap() + bytes;
+        let end = file
+            .windows(bytes)
+            .rposition(|found| found == payload)
+            .unwrap()
+            + bytes;
         let (sector_end, page_end) = (end.next_multiple_of(512), end.next_multiple_of(4096));
-        assert!(file[sector_end..page_end].iter().all(|byte| *byte == 0), "entry {index}");
+        assert!(
+            file[sector_end..page_end].iter().all(|byte| *byte == 0),
+            "entry {index}"
+        );
         before_leftovers += usize::from(file[page_end..].iter().any(|byte| *byte != 0));
     }
     assert!(before_leftovers > 20, "{before_leftovers}");
@@ -207,7 +270,9 @@ fn lost_write_over_stale_data_is_detected() {
             reverted += 1;
             for at in (0..len).step_by(step) {
                 let copy = subject.disk.fork(at as u64);
-                copy.damage(&path, |bytes| bytes[at..at + step].copy_from_slice(&before[at..at + step]));
+                copy.damage(&path, |bytes| {
+                    bytes[at..at + step].copy_from_slice(&before[at..at + step])
+                });
                 match open(&copy, inline_config()) {
                     Ok((log, recovered)) => {
                         let all = subject.batches.len();
@@ -225,7 +290,10 @@ fn lost_write_over_stale_data_is_detected() {
             }
         }
         println!("closed {is_closed}, {step}: {reverted} files, {refused} refused, {whole} whole");
-        assert!(reverted > 1 && refused >= reverted, "{reverted} {refused} {whole}");
+        assert!(
+            reverted > 1 && refused >= reverted,
+            "{reverted} {refused} {whole}"
+        );
     }
 }
 
@@ -248,10 +316,17 @@ fn concurrent_reads_during_recycling_return_written_entries() {
                     let from = newest.load(Ordering::SeqCst).saturating_sub(prng.below(60));
                     let range = Index(from)..Index(from + 1 + prng.below(40));
                     let entries = block_on(reader.read(range.clone(), usize::MAX)).unwrap();
-                    assert!(entries.windows(2).all(|pair| pair[0].index.next() == pair[1].index));
+                    assert!(
+                        entries
+                            .windows(2)
+                            .all(|pair| pair[0].index.next() == pair[1].index)
+                    );
                     for found in &entries {
                         assert!(range.contains(&found.index));
-                        assert_eq!(*found, verifiable_entry(found.index.0, found.generation.round));
+                        assert_eq!(
+                            *found,
+                            verifiable_entry(found.index.0, found.generation.round)
+                        );
                     }
                     count += entries.len();
                 }
@@ -280,9 +355,19 @@ fn concurrent_reads_during_recycling_return_written_entries() {
         }
         write(&mut log, seq, batch);
         newest.store(last, Ordering::SeqCst);
-        recycled += u64::from(disk.names(DIRECTORY).iter().any(|name| name.ends_with(".recycled.new")));
+        recycled += u64::from(
+            disk.names(DIRECTORY)
+                .iter()
+                .any(|name| name.ends_with(".recycled.new")),
+        );
     }
     ended.store(true, Ordering::SeqCst);
-    assert!(readers.into_iter().map(|reader| reader.join().unwrap()).sum::<usize>() > 0);
+    assert!(
+        readers
+            .into_iter()
+            .map(|reader| reader.join().unwrap())
+            .sum::<usize>()
+            > 0
+    );
     assert!(recycled > 0);
 }

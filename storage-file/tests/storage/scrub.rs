@@ -18,7 +18,9 @@ use crate::wait::eventually_blocking;
 
 /// Returns a configuration whose scrub runs continuously.
 fn scrubbing() -> FileLogConfig {
-    threaded_config().scrub_interval(Duration::from_millis(1)).scrub_bytes_per_second(u64::MAX)
+    threaded_config()
+        .scrub_interval(Duration::from_millis(1))
+        .scrub_bytes_per_second(u64::MAX)
 }
 
 fn findings(log: &FileLog) -> Findings {
@@ -29,13 +31,17 @@ fn findings(log: &FileLog) -> Findings {
 
 fn wait_for_damage(log: &FileLog, file: &Path) -> Condition {
     let is_of_file = |found: &Condition| found.subject == file.display().to_string();
-    let damage = eventually_blocking("the damage", || findings(log).conditions.into_iter().find(is_of_file));
+    let damage = eventually_blocking("the damage", || {
+        findings(log).conditions.into_iter().find(is_of_file)
+    });
     assert_eq!(damage.kind, ProblemKind::DataDamaged);
     damage
 }
 
 fn wait_until_intact(log: &FileLog) {
-    eventually_blocking("the damage to clear", || findings(log).conditions.is_empty());
+    eventually_blocking("the damage to clear", || {
+        findings(log).conditions.is_empty()
+    });
     assert_eq!(log.needed_repair(), Repair::default());
 }
 
@@ -52,12 +58,21 @@ fn snapshot_file(directory: &Path, index: u64) -> PathBuf {
 #[test]
 fn disk_usage_of_idle_log_follows_files() {
     let directory = tempdir().unwrap();
-    let (log, _) = open_at(directory.path(), threaded_config().scrub_bytes_per_second(0)).unwrap();
+    let (log, _) = open_at(
+        directory.path(),
+        threaded_config().scrub_bytes_per_second(0),
+    )
+    .unwrap();
     let usage = eventually_blocking("the disk usage", || findings(&log).disk);
-    assert!(usage.data_bytes < 1 << 20 && usage.free_bytes <= usage.capacity_bytes, "{usage:?}");
+    assert!(
+        usage.data_bytes < 1 << 20 && usage.free_bytes <= usage.capacity_bytes,
+        "{usage:?}"
+    );
     write_snapshot(&log, 1, 1 << 20);
     eventually_blocking("the snapshot to count", || {
-        findings(&log).disk.filter(|usage| usage.data_bytes > 1 << 20)
+        findings(&log)
+            .disk
+            .filter(|usage| usage.data_bytes > 1 << 20)
     });
 }
 
@@ -65,7 +80,11 @@ fn disk_usage_of_idle_log_follows_files() {
 fn scrub_beside_recycling_and_snapshots_reports_nothing() {
     let directory = tempdir().unwrap();
     // At this rate, a segment is often recycled between 2 reads of the scrub.
-    let (mut log, _) = open_at(directory.path(), scrubbing().scrub_bytes_per_second(512 << 10)).unwrap();
+    let (mut log, _) = open_at(
+        directory.path(),
+        scrubbing().scrub_bytes_per_second(512 << 10),
+    )
+    .unwrap();
     for index in 1..=1500 {
         let mut batch = put([entry(index, 1, 900)]);
         if index % 10 == 0 {
@@ -87,7 +106,11 @@ fn damaged_entry_is_reported_until_compacted() {
         write_entries(&mut log, 1..=29, 500);
         write(&mut log, 30, vote(7));
         let file = flip_in_segment(directory.path(), &[damaged as u8; 400]);
-        assert!(wait_for_damage(&log, &file).cause.contains(" is damaged at byte "));
+        assert!(
+            wait_for_damage(&log, &file)
+                .cause
+                .contains(" is damaged at byte ")
+        );
         let upto = eventually_blocking("the repair", || {
             Some(log.needed_repair().compact_upto.0).filter(|upto| *upto > 0)
         });
@@ -97,8 +120,16 @@ fn damaged_entry_is_reported_until_compacted() {
         assert!(!file.exists());
         drop(log);
         let (log, recovered) = open_at(directory.path(), threaded_config()).unwrap();
-        assert_eq!(recovered.outline.hard_state.map(Op::HardState), Some(hard_state(7)));
-        assert!(read_all(&log).unwrap().iter().all(|entry| entry.index.0 > upto));
+        assert_eq!(
+            recovered.outline.hard_state.map(Op::HardState),
+            Some(hard_state(7))
+        );
+        assert!(
+            read_all(&log)
+                .unwrap()
+                .iter()
+                .all(|entry| entry.index.0 > upto)
+        );
     }
 }
 
@@ -113,23 +144,40 @@ fn damaged_vote_in_current_segment_is_written_again() {
     wait_until_intact(&log);
     drop(log);
     let (_, recovered) = open_at(directory.path(), threaded_config()).unwrap();
-    assert_eq!(recovered.outline.hard_state.map(Op::HardState), Some(hard_state(NUMBER)));
+    assert_eq!(
+        recovered.outline.hard_state.map(Op::HardState),
+        Some(hard_state(NUMBER))
+    );
 }
 
 #[test]
 fn damaged_snapshot_is_reported_until_newer_snapshot() {
     let directory = tempdir().unwrap();
     let (mut log, _) = open_at(directory.path(), scrubbing()).unwrap();
-    let cut_short = |file: &Path| fs::File::options().write(true).open(file).unwrap().set_len(1000).unwrap();
+    let cut_short = |file: &Path| {
+        fs::File::options()
+            .write(true)
+            .open(file)
+            .unwrap()
+            .set_len(1000)
+            .unwrap()
+    };
     let damages: [(fn(&Path), _); 4] = [
-        (|file| flip_byte(file, 30), "at byte 0: its header is invalid"),
+        (
+            |file| flip_byte(file, 30),
+            "at byte 0: its header is invalid",
+        ),
         (|file| flip_byte(file, 300_000), "a block is invalid"),
         (cut_short, "its end marker is invalid"),
         (|file| fs::remove_file(file).unwrap(), "the file is missing"),
     ];
     for (index, (damage, cause)) in (1..).zip(damages) {
         write_snapshot(&log, index, 400_000);
-        write(&mut log, index, [Op::SnapshotMark(mark(index))].into_iter().collect());
+        write(
+            &mut log,
+            index,
+            [Op::SnapshotMark(mark(index))].into_iter().collect(),
+        );
         wait_until_intact(&log);
         let file = snapshot_file(directory.path(), index);
         damage(&file);
@@ -142,7 +190,11 @@ fn damaged_snapshot_is_reported_until_newer_snapshot() {
 #[test]
 fn snapshot_reader_without_scrub_reports_damage() {
     let directory = tempdir().unwrap();
-    let (log, _) = open_at(directory.path(), threaded_config().scrub_bytes_per_second(0)).unwrap();
+    let (log, _) = open_at(
+        directory.path(),
+        threaded_config().scrub_bytes_per_second(0),
+    )
+    .unwrap();
     write_snapshot(&log, 1, 1000);
     let reader = block_on(log.snapshots().latest()).unwrap().unwrap();
     flip_byte(&snapshot_file(directory.path(), 1), 500);
@@ -150,7 +202,11 @@ fn snapshot_reader_without_scrub_reports_damage() {
     assert_eq!(log.needed_repair().damaged_snapshot, Some(Index(1)));
     write_snapshot(&log, 2, 1000);
     assert!(block_on(reader.read_at(0, 1000)).is_err());
-    assert_eq!(findings(&log).conditions, [], "the damaged snapshot is obsolete");
+    assert_eq!(
+        findings(&log).conditions,
+        [],
+        "the damaged snapshot is obsolete"
+    );
 }
 
 #[test]
@@ -159,7 +215,11 @@ fn damaged_identity_is_reported_until_overwritten() {
     let (log, _) = open_at(directory.path(), scrubbing()).unwrap();
     let file = directory.path().join("IDENTITY");
     flip_byte(&file, 20);
-    assert!(wait_for_damage(&log, &file).remedy.contains("snapshots/IDENTITY"));
+    assert!(
+        wait_for_damage(&log, &file)
+            .remedy
+            .contains("snapshots/IDENTITY")
+    );
     fs::copy(directory.path().join("snapshots/IDENTITY"), &file).unwrap();
     wait_until_intact(&log);
     drop(log);

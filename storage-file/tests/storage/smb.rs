@@ -21,11 +21,19 @@ struct Share {
 impl Share {
     fn new() -> Arc<Self> {
         let inner = SimulatedDisk::new(1).folder(DIRECTORY);
-        Arc::new(Self { inner, open: Mutex::default(), removed: Mutex::default() })
+        Arc::new(Self {
+            inner,
+            open: Mutex::default(),
+            removed: Mutex::default(),
+        })
     }
 
     fn is_open(&self, name: &str) -> bool {
-        self.open.lock().unwrap().iter().any(|(open_name, file)| open_name == name && file.strong_count() > 0)
+        self.open
+            .lock()
+            .unwrap()
+            .iter()
+            .any(|(open_name, file)| open_name == name && file.strong_count() > 0)
     }
 
     /// Returns whether `name` was deleted but is still open. Completes the deletion of files that are closed.
@@ -36,7 +44,10 @@ impl Share {
     }
 
     fn track_open_file(&self, name: &str, file: Arc<dyn File>) -> Arc<dyn File> {
-        self.open.lock().unwrap().push((name.to_owned(), Arc::downgrade(&file)));
+        self.open
+            .lock()
+            .unwrap()
+            .push((name.to_owned(), Arc::downgrade(&file)));
         file
     }
 }
@@ -72,7 +83,9 @@ impl Folder for Share {
         }
         let mut open = self.open.lock().unwrap();
         open.retain(|(_, file)| file.strong_count() > 0);
-        open.iter_mut().filter(|(name, _)| name == from).for_each(|(name, _)| to.clone_into(name));
+        open.iter_mut()
+            .filter(|(name, _)| name == from)
+            .for_each(|(name, _)| to.clone_into(name));
         self.inner.rename(from, to)
     }
 
@@ -130,7 +143,11 @@ fn log_on_smb_share_survives_restarts() {
 fn log_on_smb_share_restarts_while_files_are_open_elsewhere() {
     let share = Share::new();
     assert_eq!(use_log(&share), Ok(0));
-    let names = share.list().unwrap().into_iter().filter(|name| name.strip_suffix(".wal").is_some());
+    let names = share
+        .list()
+        .unwrap()
+        .into_iter()
+        .filter(|name| name.strip_suffix(".wal").is_some());
     let scanned: Vec<_> = names.map(|name| share.open(&name).unwrap()).collect();
     assert_eq!(use_log(&share), Ok(1));
     drop(scanned);

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use consensus_api::{
-    Batch, Generation, Index, LogStorage, Membership, NodeId, SnapshotMark, SnapshotReader, StorageError,
+    Batch, Generation, Index, LogStorage, Membership, NodeId, SnapshotMark, SnapshotReader,
+    StorageError,
 };
 use quorate_storage_file::FileLog;
 use quorate_storage_file::simulated::{Faults, SimulatedDisk};
@@ -12,7 +13,11 @@ use crate::harness::*;
 pub(crate) fn mark(index: u64) -> SnapshotMark {
     let membership = Membership::new([NodeId(1), NodeId(2)], [NodeId(3)], [NodeId(index)])
         .expect("the membership is within the size limit");
-    SnapshotMark { index: Index(index), generation: Generation::new(index, NodeId(1)), membership }
+    SnapshotMark {
+        index: Index(index),
+        generation: Generation::new(index, NodeId(1)),
+        membership,
+    }
 }
 
 /// Returns `len` pseudo-random bytes, seeded with `index`.
@@ -32,7 +37,10 @@ pub(crate) fn write(log: &FileLog, index: u64, content: &[u8]) -> Result<(), Sto
 }
 
 /// For each slice of batches, opens the log, writes the batches, and takes a snapshot.
-pub(crate) fn write_incarnations<'a>(batches: impl Iterator<Item = &'a [Batch]>, open: impl Fn() -> Opened) {
+pub(crate) fn write_incarnations<'a>(
+    batches: impl Iterator<Item = &'a [Batch]>,
+    open: impl Fn() -> Opened,
+) {
     for batches in batches {
         let (mut log, recovered) = open().unwrap();
         assert!(write_each(&mut log, 1, batches).1.is_none());
@@ -70,7 +78,10 @@ fn snapshot_round_trips_and_older_reader_stays_valid() {
             assert_eq!(read(&*reader).unwrap(), content(index, len));
             if let Some(before) = before {
                 let index = before.mark().index.0;
-                assert_eq!(read(&*before).unwrap(), content(index, before.len() as usize));
+                assert_eq!(
+                    read(&*before).unwrap(),
+                    content(index, before.len() as usize)
+                );
             }
         }
         write(&log, 5, b"an older one does not win").unwrap();
@@ -145,9 +156,15 @@ fn failed_snapshot_write_keeps_previous_snapshot() {
     write(&log, 1, b"first").unwrap();
     for after in 1..=7 {
         let at = disk.counts().operations + after;
-        disk.set_faults(Faults { fail_at: Some((at, std::io::ErrorKind::StorageFull)), ..Faults::default() });
+        disk.set_faults(Faults {
+            fail_at: Some((at, std::io::ErrorKind::StorageFull)),
+            ..Faults::default()
+        });
         let failed = write(&log, 2, b"second");
-        assert!(matches!(failed, Err(StorageError::Full { .. })), "{failed:?}");
+        assert!(
+            matches!(failed, Err(StorageError::Full { .. })),
+            "{failed:?}"
+        );
         assert_eq!(
             read(&*latest(&log).unwrap().unwrap()).unwrap(),
             if after < 7 { &b"first"[..] } else { b"second" }
@@ -159,5 +176,8 @@ fn failed_snapshot_write_keeps_previous_snapshot() {
 
 /// Returns the number of files in the snapshot directory, without `IDENTITY`.
 pub(crate) fn snapshot_files(disk: &SimulatedDisk) -> usize {
-    disk.names(format!("{DIRECTORY}/snapshots")).iter().filter(|name| *name != "IDENTITY").count()
+    disk.names(format!("{DIRECTORY}/snapshots"))
+        .iter()
+        .filter(|name| *name != "IDENTITY")
+        .count()
 }

@@ -25,7 +25,11 @@ fn awaited_batch_and_predecessors_survive_crash() {
                     log.submit(seq, batch.clone()).unwrap();
                 }
             }
-            assert_eq!(durable(&mut log).unwrap(), seq, "a poll also reports the awaited batch");
+            assert_eq!(
+                durable(&mut log).unwrap(),
+                seq,
+                "a poll also reports the awaited batch"
+            );
             disk.crash();
             drop(log);
             assert_holds(&disk, &batches, batches.len(), seed);
@@ -37,9 +41,13 @@ fn awaited_batch_and_predecessors_survive_crash() {
 fn submit_and_wait_costs_one_write_and_one_sync() {
     let (disk, mut log) = new_log(1, inline_config());
     let before = disk.counts();
-    log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
+    log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)]))
+        .unwrap();
     let after = disk.counts();
-    assert_eq!((after.writes - before.writes, after.syncs - before.syncs), (1, 1));
+    assert_eq!(
+        (after.writes - before.writes, after.syncs - before.syncs),
+        (1, 1)
+    );
 }
 
 #[test]
@@ -47,10 +55,14 @@ fn awaited_watermark_survives_crash() {
     for config in [inline_config(), threaded_config()] {
         let (disk, mut log) = new_log(2, config);
         let watermark = Op::Watermark(Index(7));
-        log.submit_and_wait(WriteSeq(1), [watermark].into_iter().collect()).unwrap();
+        log.submit_and_wait(WriteSeq(1), [watermark].into_iter().collect())
+            .unwrap();
         disk.crash();
         drop(log);
-        assert_eq!(open(&disk, inline_config()).unwrap().1.outline.watermark, Index(7));
+        assert_eq!(
+            open(&disk, inline_config()).unwrap().1.outline.watermark,
+            Index(7)
+        );
     }
 }
 
@@ -58,7 +70,8 @@ fn awaited_watermark_survives_crash() {
 fn failed_sync_is_reported_once_and_stops_writes() {
     for config in [inline_config(), threaded_config()] {
         let (_, plan, mut log) = new_faulty_log(3, config);
-        log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
+        log.submit_and_wait(WriteSeq(1), put([entry(1, 1, 50)]))
+            .unwrap();
         // Fail many syncs, because a background thread may sync the next segment first.
         (1..100).for_each(|nth| plan.fail(Operation::Sync, nth, Failure::Error(ErrorKind::Other)));
         let failed = log.submit_and_wait(WriteSeq(2), put([entry(2, 1, 50)]));
@@ -66,7 +79,10 @@ fn failed_sync_is_reported_once_and_stops_writes() {
         let writes = plan.count(Operation::Write);
         for seq in 3..5 {
             let refused = log.submit_and_wait(WriteSeq(seq), put([entry(3, 1, 50)]));
-            assert!(matches!(refused, Err(StorageError::Poisoned)), "{refused:?}");
+            assert!(
+                matches!(refused, Err(StorageError::Poisoned)),
+                "{refused:?}"
+            );
         }
         drop(log);
         // With threads, preallocation of the next segment may still be writing.
@@ -83,9 +99,13 @@ fn submit_and_wait_on_full_disk_blocks_until_space() {
         plan.set_room(None);
     });
     for seq in 1..=100 {
-        log.submit_and_wait(WriteSeq(seq), put([entry(seq, 1, 500)])).unwrap();
+        log.submit_and_wait(WriteSeq(seq), put([entry(seq, 1, 500)]))
+            .unwrap();
     }
-    assert!(freeing_thread.is_finished(), "the writes must block until space is freed");
+    assert!(
+        freeing_thread.is_finished(),
+        "the writes must block until space is freed"
+    );
     assert_eq!(read_all(&log).unwrap().len(), 100);
 }
 
@@ -94,9 +114,16 @@ fn sleeping_writer_thread_marks_end_after_caller_writes() {
     let (disk, mut log) = new_log(5, threaded_config());
     let path = segment(2);
     for seq in 1..=2 {
-        log.submit_and_wait(WriteSeq(seq), put([entry(seq, 1, 40)])).unwrap();
+        log.submit_and_wait(WriteSeq(seq), put([entry(seq, 1, 40)]))
+            .unwrap();
         // Each write yields 4 batches: the data, the sector padding, and 2 for the end marker.
-        let batches = || disk.bytes(&path).unwrap().windows(4).filter(|bytes| bytes == b"QBAT").count();
+        let batches = || {
+            disk.bytes(&path)
+                .unwrap()
+                .windows(4)
+                .filter(|bytes| bytes == b"QBAT")
+                .count()
+        };
         let marked = (0..2000).any(|_| {
             std::thread::sleep(Duration::from_millis(5));
             batches() as u64 == 4 * seq

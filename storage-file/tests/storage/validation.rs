@@ -35,32 +35,53 @@ fn damaged_after(seed: u64, before: impl FnOnce(&FileLog)) -> (SimulatedDisk, St
 
 /// Returns the contents of all `*.aside` files.
 fn aside_files(disk: &SimulatedDisk) -> Vec<Vec<u8>> {
-    let names = disk.names(DIRECTORY).into_iter().filter(|name| name.strip_suffix(".aside").is_some());
-    names.map(|name| disk.bytes(Path::new(DIRECTORY).join(name)).unwrap()).collect()
+    let names = disk
+        .names(DIRECTORY)
+        .into_iter()
+        .filter(|name| name.strip_suffix(".aside").is_some());
+    names
+        .map(|name| disk.bytes(Path::new(DIRECTORY).join(name)).unwrap())
+        .collect()
 }
 
 #[test]
 fn damaged_log_is_replaced_only_with_quarantine() {
     let (disk, store) = damaged(1);
     let refusal = open(&disk, inline_config()).unwrap_err().to_string();
-    assert!(refusal.contains(&store.to_string()) && refusal.contains("quorate log quarantine"), "{refusal}");
+    assert!(
+        refusal.contains(&store.to_string()) && refusal.contains("quorate log quarantine"),
+        "{refusal}"
+    );
     assert!(aside_files(&disk).is_empty());
     let (mut log, recovered) = open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap();
     assert!(recovered.store != store && recovered.is_substitute);
     assert_eq!(recovered.outline, consensus_api::LogSummary::default());
-    assert!(recovered.notes[0].contains("was set aside"), "{:?}", recovered.notes);
+    assert!(
+        recovered.notes[0].contains("was set aside"),
+        "{:?}",
+        recovered.notes
+    );
     assert!(aside_files(&disk).len() > 5, "nothing is deleted");
     write(&mut log, 1, put([entry(1, 9, 10)]));
     drop(log);
     // `Quarantine` does not affect an intact log, and `is_substitute` persists without that mode.
     for mode in [RecoveryMode::Quarantine, RecoveryMode::Strict] {
         let (_, again) = open(&disk, with_mode(mode)).unwrap();
-        assert_eq!((again.store, again.outline.last()), (recovered.store, consensus_api::Index(1)));
+        assert_eq!(
+            (again.store, again.outline.last()),
+            (recovered.store, consensus_api::Index(1))
+        );
         assert!(again.is_substitute);
     }
     // Offset 4100 is the checksum of the segment's first batch.
     disk.damage(segment(2), |bytes| bytes[4100] ^= 1);
-    assert_ne!(open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap().1.store, recovered.store);
+    assert_ne!(
+        open(&disk, with_mode(RecoveryMode::Quarantine))
+            .unwrap()
+            .1
+            .store,
+        recovered.store
+    );
 }
 
 #[test]
@@ -82,7 +103,9 @@ fn quarantine_interrupted_by_power_loss_keeps_all_segments() {
 #[test]
 fn repeated_quarantine_does_not_overwrite_aside_files() {
     for power_off_at in 1..60 {
-        let (disk, store) = damaged_after(power_off_at, |log| snapshots::write(log, 1, b"state").unwrap());
+        let (disk, store) = damaged_after(power_off_at, |log| {
+            snapshots::write(log, 1, b"state").unwrap()
+        });
         let directory = disk.folder(DIRECTORY);
         let first = directory.create("0000000000000001.wal").unwrap();
         first.write_at(b"from the disk of node 2", 0).unwrap();
@@ -94,17 +117,25 @@ fn repeated_quarantine_does_not_overwrite_aside_files() {
 
 /// Interrupts a quarantine with a power failure, and asserts that every original segment ends up in an `*.aside` file.
 fn assert_fully_set_aside(power_off_at: u64, disk: SimulatedDisk, store: StoreId) {
-    let original: Vec<_> = segments(&disk).iter().map(|path| disk.bytes(path).unwrap()).collect();
+    let original: Vec<_> = segments(&disk)
+        .iter()
+        .map(|path| disk.bytes(path).unwrap())
+        .collect();
     power_fails_in(&disk, power_off_at);
     drop(open(&disk, with_mode(RecoveryMode::Quarantine)));
     disk.crash();
     let recovered = match open(&disk, inline_config()) {
         Ok((_, recovered)) => recovered,
-        Err(StorageError::Corrupt { .. }) => open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap().1,
+        Err(StorageError::Corrupt { .. }) => {
+            open(&disk, with_mode(RecoveryMode::Quarantine)).unwrap().1
+        }
         Err(error) => panic!("{power_off_at}: {error}"),
     };
     // Without `is_substitute`, the node could bootstrap a new cluster.
-    assert!(recovered.store != store && recovered.is_substitute, "{power_off_at}");
+    assert!(
+        recovered.store != store && recovered.is_substitute,
+        "{power_off_at}"
+    );
     let aside = aside_files(&disk);
     assert!(
         original.iter().all(|segment| aside.contains(segment)),
@@ -124,16 +155,29 @@ fn unsafe_truncate_keeps_prefix_and_warns() {
                 bytes[offset + segment_header::COPY_AT] ^= 1;
             }
         });
-        assert!(matches!(open(&disk, inline_config()), Err(StorageError::Corrupt { .. })));
+        assert!(matches!(
+            open(&disk, inline_config()),
+            Err(StorageError::Corrupt { .. })
+        ));
         let (log, recovered) = open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store))).unwrap();
         assert_eq!(recovered.store, store);
-        assert!(recovered.notes.iter().any(|note| note.starts_with("UNSAFE")), "{:?}", recovered.notes);
+        assert!(
+            recovered
+                .notes
+                .iter()
+                .any(|note| note.starts_with("UNSAFE")),
+            "{:?}",
+            recovered.notes
+        );
         let last = recovered.outline.last().0;
         assert!((5..20).contains(&last), "{offset}: {last}");
         assert_eq!(read_all(&log).unwrap().len() as u64, last);
         assert!(!aside_files(&disk).is_empty());
         drop(log);
-        assert_eq!(open(&disk, inline_config()).unwrap().1.outline.last().0, last);
+        assert_eq!(
+            open(&disk, inline_config()).unwrap().1.outline.last().0,
+            last
+        );
     }
 }
 
@@ -147,15 +191,25 @@ fn unsafe_truncate_resumes_after_power_loss() {
         disk.crash();
         let again = open(&disk, with_mode(RecoveryMode::UnsafeTruncate(store)));
         let (_, recovered) = again.unwrap_or_else(|error| panic!("{power_off_at}: {error}"));
-        assert!((5..20).contains(&recovered.outline.last().0), "{power_off_at}");
-        assert!(aside_files(&disk).contains(&original), "{power_off_at}: an original segment was lost");
+        assert!(
+            (5..20).contains(&recovered.outline.last().0),
+            "{power_off_at}"
+        );
+        assert!(
+            aside_files(&disk).contains(&original),
+            "{power_off_at}: an original segment was lost"
+        );
     }
 }
 
 /// Opens the log at `path` with a recovery mode, appends an entry, and closes the log.
 pub(crate) fn open_and_append(path: &Path, mode: RecoveryMode) -> Result<Recovered, StorageError> {
     let (mut log, recovered) = open_at(path, with_mode(mode))?;
-    write(&mut log, 1, put([entry(recovered.outline.last().0 + 1, 1, 50)]));
+    write(
+        &mut log,
+        1,
+        put([entry(recovered.outline.last().0 + 1, 1, 50)]),
+    );
     Ok(recovered)
 }
 
@@ -167,7 +221,16 @@ fn copied_directory_is_rejected_unless_accepted() {
     copy_directory(&original, &copied);
     open_and_append(&original, RecoveryMode::Strict).unwrap();
     let refused = open_and_append(&copied, RecoveryMode::Strict).unwrap_err();
-    assert!(matches!(refused, StorageError::Foreign { field: "file number", .. }), "{refused}");
+    assert!(
+        matches!(
+            refused,
+            StorageError::Foreign {
+                field: "file number",
+                ..
+            }
+        ),
+        "{refused}"
+    );
     assert!(refused.to_string().contains("copied or moved"), "{refused}");
     let moved = open_and_append(&copied, RecoveryMode::AcceptMoved).unwrap();
     assert_eq!(moved.outline.last().0, 1);
@@ -208,8 +271,13 @@ fn restored_backup_is_rejected_unless_accepted() {
                 }
             }
             copy_directory(&backup, &log);
-            let refused = open_and_append(&log, RecoveryMode::Strict).expect_err(&what).to_string();
-            assert!(refused.contains("brought back from a copy"), "{what}: {refused}");
+            let refused = open_and_append(&log, RecoveryMode::Strict)
+                .expect_err(&what)
+                .to_string();
+            assert!(
+                refused.contains("brought back from a copy"),
+                "{what}: {refused}"
+            );
             open_and_append(&log, RecoveryMode::AcceptMoved).expect(&what);
         }
     }
@@ -224,9 +292,22 @@ fn restored_older_copy_on_simulated_disk_is_rejected() {
     write_entries(&mut log, 2..=2, 50);
     drop(log);
     let (_, from_image) = open(&disk.fork(9), inline_config()).unwrap();
-    assert_eq!(from_image.outline.last().0, 2, "a disk image is accepted as the original");
+    assert_eq!(
+        from_image.outline.last().0,
+        2,
+        "a disk image is accepted as the original"
+    );
     let refused = open(&older, inline_config()).unwrap_err();
-    assert!(matches!(refused, StorageError::Foreign { field: "file number", .. }), "{refused}");
+    assert!(
+        matches!(
+            refused,
+            StorageError::Foreign {
+                field: "file number",
+                ..
+            }
+        ),
+        "{refused}"
+    );
 }
 
 /// A file system snapshot has the same inodes and birth times, but on some file systems another file system ID.
@@ -243,8 +324,22 @@ fn restored_file_system_snapshot_with_new_id_is_rejected() {
     let snapshot = disk.fork(18);
     drop(open_on(&disk, Some(1), RecoveryMode::Strict).unwrap());
     let refused = open_on(&snapshot, Some(2), RecoveryMode::Strict).unwrap_err();
-    assert!(matches!(refused, StorageError::Foreign { field: "volume", .. }), "{refused}");
-    assert!(refused.to_string().contains("a snapshot of its file system was brought back"), "{refused}");
+    assert!(
+        matches!(
+            refused,
+            StorageError::Foreign {
+                field: "volume",
+                ..
+            }
+        ),
+        "{refused}"
+    );
+    assert!(
+        refused
+            .to_string()
+            .contains("a snapshot of its file system was brought back"),
+        "{refused}"
+    );
     drop(open_on(&snapshot, Some(2), RecoveryMode::AcceptMoved).unwrap());
     drop(open_on(&snapshot, Some(2), RecoveryMode::Strict).unwrap());
     // A file system without such an ID rejects nothing.
@@ -279,19 +374,26 @@ fn segment_size_out_of_range_is_rejected() {
     let refused = FileLog::open_in_with_config(SimulatedDisk::new(1).folder(DIRECTORY), config)
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("segment_bytes") && refused.contains("64 GiB"), "{refused}");
+    assert!(
+        refused.contains("segment_bytes") && refused.contains("64 GiB"),
+        "{refused}"
+    );
 }
 
 #[test]
 fn deleted_log_with_remaining_snapshots_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open_and_append(dir.path(), RecoveryMode::Strict).unwrap().store;
+    let store = open_and_append(dir.path(), RecoveryMode::Strict)
+        .unwrap()
+        .store;
     for item in std::fs::read_dir(dir.path()).unwrap().map(Result::unwrap) {
         if item.path().is_file() {
             std::fs::remove_file(item.path()).unwrap();
         }
     }
-    let refused = open_and_append(dir.path(), RecoveryMode::Strict).unwrap_err().to_string();
+    let refused = open_and_append(dir.path(), RecoveryMode::Strict)
+        .unwrap_err()
+        .to_string();
     assert!(
         refused.contains("though the snapshots of store") && refused.contains(&store.to_string()),
         "{refused}"
@@ -305,9 +407,20 @@ fn deleted_log_with_remaining_snapshots_is_rejected() {
 fn log_of_other_node_is_rejected_in_every_recovery_mode() {
     let disk = SimulatedDisk::new(5);
     let store = open(&disk, inline_config()).unwrap().1.store;
-    for mode in [RecoveryMode::AcceptMoved, RecoveryMode::Quarantine, RecoveryMode::UnsafeTruncate(store)] {
-        let mut log = FileLog::open_in_with_config(disk.folder(DIRECTORY), with_mode(mode)).unwrap();
-        let another = Identity { node: consensus_api::NodeId(9), ..identity() };
-        assert!(matches!(log.attach(&another), Err(StorageError::Foreign { field: "node", .. })));
+    for mode in [
+        RecoveryMode::AcceptMoved,
+        RecoveryMode::Quarantine,
+        RecoveryMode::UnsafeTruncate(store),
+    ] {
+        let mut log =
+            FileLog::open_in_with_config(disk.folder(DIRECTORY), with_mode(mode)).unwrap();
+        let another = Identity {
+            node: consensus_api::NodeId(9),
+            ..identity()
+        };
+        assert!(matches!(
+            log.attach(&another),
+            Err(StorageError::Foreign { field: "node", .. })
+        ));
     }
 }

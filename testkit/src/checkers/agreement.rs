@@ -15,10 +15,21 @@ pub(super) struct Agreement {
 }
 
 impl Agreement {
-    pub(super) fn applied(&mut self, node: NodeId, index: Index, fingerprint: Fingerprint) -> Checked {
+    pub(super) fn applied(
+        &mut self,
+        node: NodeId,
+        index: Index,
+        fingerprint: Fingerprint,
+    ) -> Checked {
         let (first, known) = *self.entries.entry(index).or_insert((node, fingerprint));
-        require(known == fingerprint, "committed entries never change", || {
-            format!("entry {index} is {known:x?} on node {first} and {fingerprint:x?} on node {node}")
-        })
+        require(
+            known == fingerprint,
+            "committed entries never change",
+            || {
+                format!(
+                    "entry {index} is {known:x?} on node {first} and {fingerprint:x?} on node {node}"
+                )
+            },
+        )
     }
 }

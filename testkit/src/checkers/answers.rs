@@ -7,7 +7,11 @@ pub(super) const NAME: &str = "answers";
 
 /// Checks the whole history against the final state. All nodes have that state at the end of a run.
 pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
-    require(ledger.doubled.is_empty(), "no command is applied twice", || format!("{:?}", ledger.doubled))?;
+    require(
+        ledger.doubled.is_empty(),
+        "no command is applied twice",
+        || format!("{:?}", ledger.doubled),
+    )?;
     for (op, operation) in history.operations() {
         match (&operation.result, ledger.applied.get(&op)) {
             (Outcome::Wrote(response), position) => {
@@ -18,9 +22,11 @@ pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
                 )?;
             }
             (Outcome::Failed, position) => {
-                require(position.is_none(), "a rejected write is never applied", || {
-                    format!("command {op} of {operation:?} is at {position:?}")
-                })?;
+                require(
+                    position.is_none(),
+                    "a rejected write is never applied",
+                    || format!("command {op} of {operation:?} is at {position:?}"),
+                )?;
             }
             _ => {}
         }

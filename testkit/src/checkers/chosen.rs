@@ -28,15 +28,22 @@ impl Chosen {
         self.checked.remove(&node);
     }
 
-    pub(super) fn written<E: Engine>(&mut self, initial_members: &Membership, member: &Member<E>) -> Checked {
-        let commit = member.engine().map_or(Index::ZERO, |engine| engine.standing().commit);
+    pub(super) fn written<E: Engine>(
+        &mut self,
+        initial_members: &Membership,
+        member: &Member<E>,
+    ) -> Checked {
+        let commit = member
+            .engine()
+            .map_or(Index::ZERO, |engine| engine.standing().commit);
         // Slots that this member knew to be chosen cannot change on its disk, and were checked earlier.
         let from = self.checked.insert(member.id, commit).unwrap_or_default();
         for (index, entry) in member.disk.image().entries().range(from.next()..) {
             let acceptors = self.accepted.entry((*index, entry.generation)).or_default();
             let newest = self.memberships.range(..*index).next_back();
             let membership = newest.map_or(initial_members, |(_, membership)| membership);
-            if !acceptors.insert(member.id) || !decides(membership, *index, |node| acceptors.contains(&node))
+            if !acceptors.insert(member.id)
+                || !decides(membership, *index, |node| acceptors.contains(&node))
             {
                 continue;
             }

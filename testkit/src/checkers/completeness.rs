@@ -28,13 +28,24 @@ impl Completeness {
         if status.role != Role::Leader {
             return Ok(());
         }
-        let earlier = self.reached.iter().take_while(|(round, _)| *round < status.generation.round);
-        let Some((round, index)) = earlier.last() else { return Ok(()) };
-        let EngineStatus { generation, last, .. } = status;
-        require(*index <= last, "a leader has what was committed before its term", || {
-            format!(
-                "node {node} leads {generation} with a log up to {last}; {index} was applied in round {round}"
-            )
-        })
+        let earlier = self
+            .reached
+            .iter()
+            .take_while(|(round, _)| *round < status.generation.round);
+        let Some((round, index)) = earlier.last() else {
+            return Ok(());
+        };
+        let EngineStatus {
+            generation, last, ..
+        } = status;
+        require(
+            *index <= last,
+            "a leader has what was committed before its term",
+            || {
+                format!(
+                    "node {node} leads {generation} with a log up to {last}; {index} was applied in round {round}"
+                )
+            },
+        )
     }
 }

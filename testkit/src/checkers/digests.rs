@@ -26,7 +26,9 @@ impl Digests {
 
 /// Checks that the final state contains the initial state that a member was given.
 pub(super) fn ended(initial_state: &Ledger, final_state: &Ledger) -> Checked {
-    require(final_state.continues(initial_state), "the initial state is kept", || {
-        format!("the final state lacks {initial_state:?}")
-    })
+    require(
+        final_state.continues(initial_state),
+        "the initial state is kept",
+        || format!("the final state lacks {initial_state:?}"),
+    )
 }

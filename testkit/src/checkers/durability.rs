@@ -21,7 +21,10 @@ pub(super) fn applied<E: Engine>(
         return acknowledged(memberships, members, index, fingerprint);
     }
     require(holds, "applied only once durable", || {
-        format!("node {} applies entry {index}, which its disk lacks", member.id)
+        format!(
+            "node {} applies entry {index}, which its disk lacks",
+            member.id
+        )
     })
 }
 
@@ -32,10 +35,15 @@ pub(super) fn acknowledged<E: Engine>(
     index: Index,
     fingerprint: Fingerprint,
 ) -> Checked {
-    let holders: Vec<_> =
-        members.iter().filter(|member| member.has_held(index, fingerprint)).map(|member| member.id).collect();
+    let holders: Vec<_> = members
+        .iter()
+        .filter(|member| member.has_held(index, fingerprint))
+        .map(|member| member.id)
+        .collect();
     let is_on_quorum = memberships.quorum_holds(members, index, |node| holders.contains(&node));
-    require(is_on_quorum, "durable on a quorum before it is acknowledged", || {
-        format!("entry {index} is only on the disks of {holders:?}")
-    })
+    require(
+        is_on_quorum,
+        "durable on a quorum before it is acknowledged",
+        || format!("entry {index} is only on the disks of {holders:?}"),
+    )
 }

@@ -15,7 +15,9 @@ pub(super) fn stepped<E: Engine>(
     at: usize,
     began_to_lead: bool,
 ) -> Result<u64, Violation> {
-    let Some(engine) = members[at].engine() else { return Ok(0) };
+    let Some(engine) = members[at].engine() else {
+        return Ok(0);
+    };
     let status = engine.standing();
     if status.role != Role::Leader {
         return Ok(0);
@@ -36,36 +38,75 @@ pub(super) fn stepped<E: Engine>(
 
 /// Checks that a quorum would still know the leader's round after a power loss on all nodes, so that no other member could win that round.
 /// The quorum is of the voters of the entries that the leader has proposed so far, except entries that some member knows to be chosen.
-fn votes_are_durable<E: Engine>(memberships: &Memberships, members: &[Member<E>], at: usize) -> Checked {
-    let Some(status) = members[at].engine().map(Engine::standing) else { return Ok(()) };
+fn votes_are_durable<E: Engine>(
+    memberships: &Memberships,
+    members: &[Member<E>],
+    at: usize,
+) -> Checked {
+    let Some(status) = members[at].engine().map(Engine::standing) else {
+        return Ok(());
+    };
     let (round, last) = (status.generation.round, status.last);
-    let highest_commit = members.iter().filter_map(|member| Some(member.engine()?.standing().commit)).max();
+    let highest_commit = members
+        .iter()
+        .filter_map(|member| Some(member.engine()?.standing().commit))
+        .max();
     let proposed = [highest_commit.unwrap_or_default().next().min(last), last];
     let has_round = |member: &Member<E>| {
-        member.recovered_engines().any(|engine| engine.standing().generation.round >= round)
+        member
+            .recovered_engines()
+            .any(|engine| engine.standing().generation.round >= round)
     };
-    let nodes_with_round: Vec<_> = members.iter().filter(|it| has_round(it)).map(|it| it.id).collect();
+    let nodes_with_round: Vec<_> = members
+        .iter()
+        .filter(|it| has_round(it))
+        .map(|it| it.id)
+        .collect();
     let is_on_quorum =
         |index| memberships.quorum_holds(members, index, |node| nodes_with_round.contains(&node));
-    require(proposed.into_iter().all(is_on_quorum), "votes are durable before they are cast", || {
-        format!(
-            "node {} leads round {round}, which only the disks of {nodes_with_round:?} know",
-            members[at].id
-        )
-    })
+    require(
+        proposed.into_iter().all(is_on_quorum),
+        "votes are durable before they are cast",
+        || {
+            format!(
+                "node {} leads round {round}, which only the disks of {nodes_with_round:?} know",
+                members[at].id
+            )
+        },
+    )
 }
 
-fn acknowledged_is_durable<E: Engine>(members: &[Member<E>], at: usize, progress: PeerProgress) -> Checked {
-    let Some(peer) = members.iter().find(|member| member.id == progress.peer) else { return Ok(()) };
-    let round = |member: &Member<E>| member.engine().map(|engine| engine.standing().generation.round);
+fn acknowledged_is_durable<E: Engine>(
+    members: &[Member<E>],
+    at: usize,
+    progress: PeerProgress,
+) -> Checked {
+    let Some(peer) = members.iter().find(|member| member.id == progress.peer) else {
+        return Ok(());
+    };
+    let round = |member: &Member<E>| {
+        member
+            .engine()
+            .map(|engine| engine.standing().generation.round)
+    };
     // A newer leader may have overwritten the entries that the peer acknowledged to this leader.
     if round(peer) != round(&members[at]) {
         return Ok(());
     }
     let summary = peer.disk.outline();
-    let covered = summary.snapshot.as_ref().map_or(consensus_api::Index::ZERO, |mark| mark.index);
+    let covered = summary
+        .snapshot
+        .as_ref()
+        .map_or(consensus_api::Index::ZERO, |mark| mark.index);
     let (leader, matched, last) = (members[at].id, progress.matched, summary.last());
-    require(matched <= last.max(covered), "entries are durable before they are acknowledged", || {
-        format!("node {leader} counts on {matched} at node {}, whose disk ends at {last}", peer.id)
-    })
+    require(
+        matched <= last.max(covered),
+        "entries are durable before they are acknowledged",
+        || {
+            format!(
+                "node {leader} counts on {matched} at node {}, whose disk ends at {last}",
+                peer.id
+            )
+        },
+    )
 }

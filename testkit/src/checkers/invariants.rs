@@ -14,7 +14,9 @@ pub(super) struct EngineChecker<E> {
 
 impl<E: Engine> EngineChecker<E> {
     pub(super) fn new(count: usize) -> Self {
-        Self { before: vec![None; count] }
+        Self {
+            before: vec![None; count],
+        }
     }
 
     /// Returns the number of invariants evaluated. `counts` selects the members that take part in the invariants of the cluster.
@@ -24,12 +26,18 @@ impl<E: Engine> EngineChecker<E> {
         at: usize,
         counts: impl Fn(&Member<E>) -> bool,
     ) -> u64 {
-        let Some(after) = members[at].engine() else { return 0 };
+        let Some(after) = members[at].engine() else {
+            return 0;
+        };
         let mut checks = after.check();
         if let Some(before) = &self.before[at] {
             checks += E::check_step(before, after);
         }
-        let running: Vec<&E> = members.iter().filter(|it| counts(it)).filter_map(Member::engine).collect();
+        let running: Vec<&E> = members
+            .iter()
+            .filter(|it| counts(it))
+            .filter_map(Member::engine)
+            .collect();
         checks += E::check_cluster(&running);
         self.before[at] = Some(after.clone());
         checks

@@ -16,7 +16,12 @@ pub(super) struct Leaders {
 
 impl Leaders {
     /// Checks a node after a step. If `by_round`, leaders must be unique per round, and not only per generation.
-    pub(super) fn stepped(&mut self, node: NodeId, status: EngineStatus, by_round: bool) -> Checked {
+    pub(super) fn stepped(
+        &mut self,
+        node: NodeId,
+        status: EngineStatus,
+        by_round: bool,
+    ) -> Checked {
         let generation = status.generation;
         if status.role != Role::Leader {
             return Ok(());
@@ -31,9 +36,10 @@ impl Leaders {
             .range(first..=last)
             .find(|(_, leader)| **leader != node || generation.node != node)
         {
-            Some((_, leader)) => {
-                violated("at most one leader per term", format!("{leader} and {node} lead at {generation}"))
-            }
+            Some((_, leader)) => violated(
+                "at most one leader per term",
+                format!("{leader} and {node} lead at {generation}"),
+            ),
             None => Ok(()),
         }
     }

@@ -10,16 +10,21 @@ pub(super) const NAME: &str = "leases";
 
 pub(super) fn stepped<E: Engine>(members: &[Member<E>], now: Time) -> Result<u64, Violation> {
     let newest = members.iter().filter_map(leader_generation).max();
-    let superseded = members
-        .iter()
-        .filter(|member| leader_generation(member).is_some_and(|generation| Some(generation) < newest));
+    let superseded = members.iter().filter(|member| {
+        leader_generation(member).is_some_and(|generation| Some(generation) < newest)
+    });
     let mut checks = 0;
     for member in superseded {
         checks += 1;
         require(
             !serves_locally(member, now),
             "no lease read is served after a new leader is elected",
-            || format!("node {} serves a lease read although there is a newer leader: {newest:?}", member.id),
+            || {
+                format!(
+                    "node {} serves a lease read although there is a newer leader: {newest:?}",
+                    member.id
+                )
+            },
         )?;
     }
     Ok(checks)
@@ -32,8 +37,14 @@ fn leader_generation<E: Engine>(member: &Member<E>) -> Option<Generation> {
 }
 
 fn serves_locally<E: Engine>(member: &Member<E>, now: Time) -> bool {
-    let Some(mut engine) = member.engine().cloned() else { return false };
+    let Some(mut engine) = member.engine().cloned() else {
+        return false;
+    };
     let mut effects = Effects::new();
-    engine.step(member.local(now), Event::LeaseRead(ReadId::default()), &mut effects);
+    engine.step(
+        member.local(now),
+        Event::LeaseRead(ReadId::default()),
+        &mut effects,
+    );
     effects.reads.iter().any(|(_, response)| response.is_ok())
 }

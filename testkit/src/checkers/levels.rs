@@ -24,14 +24,21 @@ pub(super) fn ended(history: &History, ledger: &Ledger) -> Checked {
             continue;
         };
         let expected = order.value_after(operation.key, *seen);
-        require(expected == *value, "every read sees a state that all replicas go through", || {
-            format!("read {op} saw {value:?} after {seen} commands, of which the last is {expected:?}")
-        })?;
+        require(
+            expected == *value,
+            "every read sees a state that all replicas go through",
+            || {
+                format!(
+                    "read {op} saw {value:?} after {seen} commands, of which the last is {expected:?}"
+                )
+            },
+        )?;
         let (seen_min, property) = match level {
             ReadLevel::AtLeast(_) => (floor, "a read at level `AtLeast` sees the requested write"),
-            ReadLevel::Stale { max_lag } => {
-                (acknowledged.seen_min(operation, max_lag), "a stale read keeps its staleness bound")
-            }
+            ReadLevel::Stale { max_lag } => (
+                acknowledged.seen_min(operation, max_lag),
+                "a stale read keeps its staleness bound",
+            ),
             _ => continue,
         };
         require(*seen >= seen_min, property, || {
@@ -46,12 +53,18 @@ struct CommandOrder(BTreeMap<u64, Vec<(u64, u64)>>);
 
 impl CommandOrder {
     fn of(ledger: &Ledger) -> Self {
-        let mut by_position: Vec<_> = ledger.applied.iter().map(|(command, at)| (*at, *command)).collect();
+        let mut by_position: Vec<_> = ledger
+            .applied
+            .iter()
+            .map(|(command, at)| (*at, *command))
+            .collect();
         by_position.sort_unstable();
         let mut keys: BTreeMap<u64, Vec<(u64, u64)>> = BTreeMap::new();
         for (before, (_, command)) in (0..).zip(by_position) {
             if command & IN_SESSION == 0 {
-                keys.entry(command % KEYS).or_default().push((before, command));
+                keys.entry(command % KEYS)
+                    .or_default()
+                    .push((before, command));
             }
         }
         Self(keys)
@@ -70,10 +83,12 @@ struct AcknowledgedWrites(Vec<(Time, u64)>);
 
 impl AcknowledgedWrites {
     fn of(history: &History) -> Self {
-        let writes = history.operations().filter_map(|(_, operation)| match operation.result {
-            Outcome::Wrote((_, _, before)) => Some((operation.answered?, before + 1)),
-            _ => None,
-        });
+        let writes = history
+            .operations()
+            .filter_map(|(_, operation)| match operation.result {
+                Outcome::Wrote((_, _, before)) => Some((operation.answered?, before + 1)),
+                _ => None,
+            });
         let mut answered: Vec<_> = writes.collect();
         answered.sort_unstable();
         let mut highest = 0;
@@ -87,7 +102,9 @@ impl AcknowledgedWrites {
     /// Returns the minimum number of commands that `read` must see if it may lag by `max_lag`.
     fn seen_min(&self, read: &Operation, max_lag: Duration) -> u64 {
         let lag = u64::try_from(max_lag.as_nanos()).unwrap_or(u64::MAX);
-        let Some(cutoff) = read.invoked.0.checked_sub(lag) else { return 0 };
+        let Some(cutoff) = read.invoked.0.checked_sub(lag) else {
+            return 0;
+        };
         let upto = self.0.partition_point(|(time, _)| time.0 < cutoff);
         self.0[..upto].last().map_or(0, |(_, known)| *known)
     }

@@ -25,10 +25,14 @@ fn rank(operation: &Operation) -> Option<u64> {
 
 /// Checks that an operation that completed before another operation began precedes it in the total order.
 fn check_by_position(history: &History) -> Checked {
-    let mut invocations: Vec<_> =
-        history.operations().filter_map(|(op, it)| Some((it.invoked, rank(it)?, op))).collect();
-    let mut responses: Vec<_> =
-        history.operations().filter_map(|(op, it)| Some((it.answered?, rank(it)?, op))).collect();
+    let mut invocations: Vec<_> = history
+        .operations()
+        .filter_map(|(op, it)| Some((it.invoked, rank(it)?, op)))
+        .collect();
+    let mut responses: Vec<_> = history
+        .operations()
+        .filter_map(|(op, it)| Some((it.answered?, rank(it)?, op)))
+        .collect();
     invocations.sort_unstable();
     responses.sort_unstable();
     let mut responses = responses.into_iter().peekable();
@@ -53,7 +57,9 @@ fn check_by_value(history: &History) -> Checked {
         let call = match operation.result {
             Outcome::Wrote(_) => Call::write(from, upto, op),
             // The write may take effect at any later time, or never.
-            Outcome::Unknown | Outcome::Open if operation.kind == Kind::Write => Call::write(from, None, op),
+            Outcome::Unknown | Outcome::Open if operation.kind == Kind::Write => {
+                Call::write(from, None, op)
+            }
             Outcome::Read { value, .. } if operation.kind.is_linearizable_read() => {
                 Call::read(from, upto.unwrap_or(u64::MAX), value)
             }
@@ -63,7 +69,10 @@ fn check_by_value(history: &History) -> Checked {
     }
     for (key, calls) in keys {
         if let Err(reason) = check(&calls) {
-            return violated("each key is a linearizable register", format!("key {key}: {reason}"));
+            return violated(
+                "each key is a linearizable register",
+                format!("key {key}: {reason}"),
+            );
         }
     }
     Ok(())

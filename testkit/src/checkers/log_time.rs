@@ -32,27 +32,41 @@ impl LogTimes {
     ) -> Result<u64, Violation> {
         let real = Member::<E>::real(now);
         let skew_ms = |shown: LogTime| shown.0.abs_diff(real.0);
-        let Some(engine) = member.engine() else { return Ok(0) };
-        let has_correct_clock =
-            |node| members.iter().any(|it| it.id == node && skew_ms(it.wall(now)) <= CORRECT_SKEW_MS_MAX);
+        let Some(engine) = member.engine() else {
+            return Ok(0);
+        };
+        let has_correct_clock = |node| {
+            members
+                .iter()
+                .any(|it| it.id == node && skew_ms(it.wall(now)) <= CORRECT_SKEW_MS_MAX)
+        };
         self.lost_correct_majority |= !engine.membership().quorum_holds(has_correct_clock);
         let Some(time) = member.log_time(now) else {
-            let is_running = |node| members.iter().any(|it| it.id == node && it.engine().is_some());
-            let can_be_known =
-                engine.membership().quorum_holds(|node| is_running(node) && has_correct_clock(node));
+            let is_running = |node| {
+                members
+                    .iter()
+                    .any(|it| it.id == node && it.engine().is_some())
+            };
+            let can_be_known = engine
+                .membership()
+                .quorum_holds(|node| is_running(node) && has_correct_clock(node));
             let is_known = members.iter().any(|it| it.log_time(now).is_some());
             self.may_be_late |= !is_known && (self.has_begun || !can_be_known);
             return Ok(0);
         };
         self.has_begun = true;
-        let is_accurate =
-            skew_ms(time) <= CORRECT_SKEW_MS_MAX + EXTRA_ERROR_MS_MAX || self.may_be_late && time < real;
-        require(self.lost_correct_majority || is_accurate, "log time is real time", || {
-            format!(
-                "node {} has log time {time:?} at true time {real:?}, although most clocks are correct",
-                member.id
-            )
-        })?;
+        let is_accurate = skew_ms(time) <= CORRECT_SKEW_MS_MAX + EXTRA_ERROR_MS_MAX
+            || self.may_be_late && time < real;
+        require(
+            self.lost_correct_majority || is_accurate,
+            "log time is real time",
+            || {
+                format!(
+                    "node {} has log time {time:?} at true time {real:?}, although most clocks are correct",
+                    member.id
+                )
+            },
+        )?;
         Ok(1)
     }
 }

@@ -38,7 +38,9 @@ impl Memberships {
 
     /// Updates `leader_commit` and `leader_membership` after a step of `member`.
     pub(super) fn stepped<E: Engine>(&mut self, member: &Member<E>) {
-        let Some(engine) = member.engine() else { return };
+        let Some(engine) = member.engine() else {
+            return;
+        };
         let EngineStatus { role, commit, .. } = engine.standing();
         if role == Role::Leader && commit > self.leader_commit {
             self.leader_commit = commit;
@@ -55,10 +57,15 @@ impl Memberships {
         }
         let membership = match Membership::decode(&entry.body) {
             Ok(membership) => membership,
-            Err(error) => return violated("a committed membership can be decoded", error.to_string()),
+            Err(error) => {
+                return violated("a committed membership can be decoded", error.to_string());
+            }
         };
         let mut before = self.as_of(entry.index).clone();
-        if before.effective_from().is_some_and(|begins| begins <= entry.index) {
+        if before
+            .effective_from()
+            .is_some_and(|begins| begins <= entry.index)
+        {
             before = before.without_outgoing();
         }
         let disjoint = if let Some(first) = membership.effective_from() {
@@ -72,10 +79,13 @@ impl Memberships {
             disjoint_quorum(&before, &membership)
         };
         self.committed.insert(entry.index, membership);
-        let Some(disjoint) = disjoint else { return Ok(()) };
+        let Some(disjoint) = disjoint else {
+            return Ok(());
+        };
         let (index, next) = (entry.index, self.as_of(entry.index));
-        let what =
-            format!("entry {index} makes {next:?} of {before:?}: {disjoint:?} decide without the others");
+        let what = format!(
+            "entry {index} makes {next:?} of {before:?}: {disjoint:?} decide without the others"
+        );
         violated("quorums of successive memberships intersect", what)
     }
 
@@ -86,14 +96,22 @@ impl Memberships {
             return Ok(());
         }
         // The bootstrap records the disks of the initial members without a log entry, and changes nothing else.
-        let is_bootstrap =
-            self.committed.range(..=mark.index).next_back().is_some_and(|(at, _)| *at == Index::ZERO);
-        let are_unknown = committed.members().all(|member| committed.store(member).is_none());
+        let is_bootstrap = self
+            .committed
+            .range(..=mark.index)
+            .next_back()
+            .is_some_and(|(at, _)| *at == Index::ZERO);
+        let are_unknown = committed
+            .members()
+            .all(|member| committed.store(member).is_none());
         if is_bootstrap && are_unknown && committed.has_same_members(&mark.membership) {
             self.committed.insert(Index::ZERO, mark.membership.clone());
             return Ok(());
         }
-        let what = format!("the snapshot at {} has {:?}, the log {committed:?}", mark.index, mark.membership);
+        let what = format!(
+            "the snapshot at {} has {:?}, the log {committed:?}",
+            mark.index, mark.membership
+        );
         violated("a snapshot holds the membership as of its last entry", what)
     }
 
@@ -120,19 +138,30 @@ impl Memberships {
                 holds,
             );
         }
-        let Some((upto, committed)) = self.committed.last_key_value() else { return false };
+        let Some((upto, committed)) = self.committed.last_key_value() else {
+            return false;
+        };
         let of_leader = |member: &Member<E>| {
-            let engine = member.engine().filter(|engine| engine.standing().generation.node == member.id);
+            let engine = member
+                .engine()
+                .filter(|engine| engine.standing().generation.node == member.id);
             engine.is_some_and(|engine| engine.membership().quorum_holds(&holds))
         };
         let on_disk = |member: &Member<E>| {
-            let newer = member.disk.outline().memberships().iter().filter(|entry| entry.index > *upto);
+            let newer = member
+                .disk
+                .outline()
+                .memberships()
+                .iter()
+                .filter(|entry| entry.index > *upto);
             let mut newer = newer.filter_map(|entry| Membership::decode(&entry.body).ok());
             newer.any(|membership| membership.quorum_holds(&holds))
         };
         let (upto, membership) = (&self.leader_commit, &self.leader_membership);
         committed.quorum_holds(&holds)
-            || members.iter().any(|member| of_leader(member) || on_disk(member))
+            || members
+                .iter()
+                .any(|member| of_leader(member) || on_disk(member))
             || entry_index <= *upto && membership.quorum_holds(&holds)
     }
 
@@ -143,7 +172,11 @@ impl Memberships {
         known: impl Iterator<Item = (Index, Membership)>,
     ) -> Membership {
         let newest = known.max_by_key(|(index, _)| *index);
-        let applied = self.committed.range(..entry_index).next_back().map(|(index, _)| *index);
+        let applied = self
+            .committed
+            .range(..entry_index)
+            .next_back()
+            .map(|(index, _)| *index);
         match newest.filter(|(index, _)| Some(*index) > applied) {
             Some((_, membership)) => membership,
             None => self.as_of(entry_index.prev()).clone(),
@@ -152,10 +185,19 @@ impl Memberships {
 
     /// Checks that every acknowledged membership change is committed.
     pub(super) fn ended(&self, admin_requests: &AdminRequests) -> Checked {
-        for record in admin_requests.iter().filter(|record| record.end == Some(Ok(()))) {
-            let is_done =
-                self.committed.values().any(|membership| fulfils(membership, &record.admin_request));
-            require(is_done, "an acknowledged membership change is committed", || format!("{record:?}"))?;
+        for record in admin_requests
+            .iter()
+            .filter(|record| record.end == Some(Ok(())))
+        {
+            let is_done = self
+                .committed
+                .values()
+                .any(|membership| fulfils(membership, &record.admin_request));
+            require(
+                is_done,
+                "an acknowledged membership change is committed",
+                || format!("{record:?}"),
+            )?;
         }
         Ok(())
     }
@@ -169,13 +211,23 @@ fn known_below<E: Engine>(
     members.iter().filter_map(move |member| {
         let commit = member.engine()?.standing().commit;
         let below = |entry: &&Entry| entry.index < entry_index && entry.index <= commit;
-        let entry = member.disk.outline().memberships().iter().rev().find(below)?;
+        let entry = member
+            .disk
+            .outline()
+            .memberships()
+            .iter()
+            .rev()
+            .find(below)?;
         Some((entry.index, Membership::decode(&entry.body).ok()?))
     })
 }
 
 /// Returns whether `holds` is true for a quorum of the voters of the entry at `entry_index`. `membership` is the newest committed membership below that index.
-pub(super) fn decides(membership: &Membership, entry_index: Index, holds: impl Fn(NodeId) -> bool) -> bool {
+pub(super) fn decides(
+    membership: &Membership,
+    entry_index: Index,
+    holds: impl Fn(NodeId) -> bool,
+) -> bool {
     match membership.effective_from() {
         Some(first) if entry_index < first => quorum::majority_holds(membership.outgoing(), holds),
         Some(_) => quorum::majority_holds(membership.voters(), holds),
@@ -197,7 +249,9 @@ fn fulfils(membership: &Membership, admin_request: &AdminRequest) -> bool {
         AdminRequest::Readmit { node, store, .. } => {
             membership.returns(*node) || membership.store(*node) == Some(*store)
         }
-        AdminRequest::Replace { membership: requested } => remain.has_same_members(requested),
+        AdminRequest::Replace {
+            membership: requested,
+        } => remain.has_same_members(requested),
         AdminRequest::Transfer { .. } => true, // checked by `transfers`
     }
 }
@@ -210,12 +264,19 @@ fn disjoint_quorum(one: &Membership, other: &Membership) -> Option<Vec<NodeId>> 
     if all.len() > MEMBERS_MAX {
         return None;
     }
-    let chosen = |set: u32, node: NodeId| all.binary_search(&node).is_ok_and(|at| set >> at & 1 == 1);
+    let chosen =
+        |set: u32, node: NodeId| all.binary_search(&node).is_ok_and(|at| set >> at & 1 == 1);
     let disjoint = |set: &u32| {
-        one.quorum_holds(|node| chosen(*set, node)) && other.quorum_holds(|node| !chosen(*set, node))
+        one.quorum_holds(|node| chosen(*set, node))
+            && other.quorum_holds(|node| !chosen(*set, node))
     };
     let set = (0..1 << all.len()).find(disjoint)?;
-    Some(all.iter().copied().filter(|node| chosen(set, *node)).collect())
+    Some(
+        all.iter()
+            .copied()
+            .filter(|node| chosen(set, *node))
+            .collect(),
+    )
 }
 
 #[cfg(test)]
@@ -236,20 +297,34 @@ mod tests {
             "adding 1 voter keeps quorums intersecting"
         );
         assert!(disjoint_quorum(&three, &voters(&[1, 2, 3, 4, 5], &[])).is_some());
-        assert_eq!(disjoint_quorum(&three, &voters(&[3, 4, 5], &[1, 2, 3])), None);
-        assert_eq!(disjoint_quorum(&voters(&[3, 4, 5], &[1, 2, 3]), &voters(&[3, 4, 5], &[])), None);
+        assert_eq!(
+            disjoint_quorum(&three, &voters(&[3, 4, 5], &[1, 2, 3])),
+            None
+        );
+        assert_eq!(
+            disjoint_quorum(&voters(&[3, 4, 5], &[1, 2, 3]), &voters(&[3, 4, 5], &[])),
+            None
+        );
         assert!(disjoint_quorum(&three, &voters(&[3, 4, 5], &[])).is_some());
     }
 
     /// Returns a membership in which nodes 1 to 3 vote below index 24, and nodes 3 to 5 vote from index 24 on.
     fn with_effect_from() -> Membership {
-        voters(&[3, 4, 5], &[]).with_effect_from([1, 2, 3].map(NodeId), Index(24)).unwrap()
+        voters(&[3, 4, 5], &[])
+            .with_effect_from([1, 2, 3].map(NodeId), Index(24))
+            .unwrap()
     }
 
     fn written(index: u64, membership: &Membership) -> Entry {
         let proposal = consensus_api::ProposalId::default();
         let body = membership.encode();
-        let mut entry = Entry::new(EntryKind::Membership, 0, proposal, consensus_api::LogTime::ZERO, body);
+        let mut entry = Entry::new(
+            EntryKind::Membership,
+            0,
+            proposal,
+            consensus_api::LogTime::ZERO,
+            body,
+        );
         entry.index = Index(index);
         entry
     }
@@ -262,9 +337,15 @@ mod tests {
     fn entry_index_determines_its_voters() {
         let members = with_effect_from();
         assert!(decides(&members, Index(23), among(&[1, 2])));
-        assert!(!decides(&members, Index(23), among(&[4, 5])), "the new voters do not count yet");
+        assert!(
+            !decides(&members, Index(23), among(&[4, 5])),
+            "the new voters do not count yet"
+        );
         assert!(decides(&members, Index(24), among(&[4, 5])));
-        assert!(!decides(&members, Index(24), among(&[1, 2])), "the old voters no longer count");
+        assert!(
+            !decides(&members, Index(24), among(&[1, 2])),
+            "the old voters no longer count"
+        );
     }
 
     #[test]
@@ -272,24 +353,44 @@ mod tests {
         let (initial_members, four) = (voters(&[1, 2, 3], &[]), voters(&[1, 2, 3, 4], &[]));
         let mut memberships = Memberships::new(initial_members.clone());
         let below = |memberships: &Memberships, entry_index, known: &[(u64, &Membership)]| {
-            let known = known.iter().map(|(index, members)| (Index(*index), (*members).clone()));
+            let known = known
+                .iter()
+                .map(|(index, members)| (Index(*index), (*members).clone()));
             memberships.chosen_below(Index(entry_index), known)
         };
         assert_eq!(below(&memberships, 9, &[]), initial_members);
-        assert_eq!(below(&memberships, 9, &[(7, &four)]), four, "chosen, though not applied");
-        memberships.applied(&written(8, &with_effect_from())).unwrap();
-        assert_eq!(below(&memberships, 9, &[(7, &four)]), with_effect_from(), "applied, and newer");
-        assert_eq!(below(&memberships, 8, &[]), initial_members, "an entry does not decide about itself");
+        assert_eq!(
+            below(&memberships, 9, &[(7, &four)]),
+            four,
+            "chosen, though not applied"
+        );
+        memberships
+            .applied(&written(8, &with_effect_from()))
+            .unwrap();
+        assert_eq!(
+            below(&memberships, 9, &[(7, &four)]),
+            with_effect_from(),
+            "applied, and newer"
+        );
+        assert_eq!(
+            below(&memberships, 8, &[]),
+            initial_members,
+            "an entry does not decide about itself"
+        );
     }
 
     #[test]
     fn membership_with_start_index_must_name_its_predecessor() {
         let applied = |entries: &[(u64, Membership)]| {
             let mut memberships = Memberships::new(voters(&[1, 2, 3], &[]));
-            entries.iter().try_for_each(|(index, members)| memberships.applied(&written(*index, members)))
+            entries
+                .iter()
+                .try_for_each(|(index, members)| memberships.applied(&written(*index, members)))
         };
         let others = |outgoing: [u64; 3], first| {
-            voters(&[4], &[]).with_effect_from(outgoing.map(NodeId), Index(first)).unwrap()
+            voters(&[4], &[])
+                .with_effect_from(outgoing.map(NodeId), Index(first))
+                .unwrap()
         };
         assert_eq!(applied(&[(20, with_effect_from())]), Ok(()));
         assert_eq!(

@@ -128,7 +128,9 @@ impl<E: Engine> Checkers<E> {
     ) -> Checked {
         self.wiped_members.record_additions(members, at);
         if self.enabled.has(invariants::NAME) {
-            *checks += self.invariants.stepped(members, at, |member| !self.wiped_members.is_excluded(member));
+            *checks += self.invariants.stepped(members, at, |member| {
+                !self.wiped_members.is_excluded(member)
+            });
         }
         if self.enabled.has(leases::NAME) {
             *checks += leases::stepped(members, now)?;
@@ -136,7 +138,9 @@ impl<E: Engine> Checkers<E> {
         if self.enabled.has(log_time::NAME) {
             *checks += self.log_times.stepped(now, &members[at], members)?;
         }
-        let Some(status) = members[at].engine().map(Engine::standing) else { return Ok(()) };
+        let Some(status) = members[at].engine().map(Engine::standing) else {
+            return Ok(());
+        };
         self.transfers.stepped(status);
         self.memberships.stepped(&members[at]);
         if self.enabled.has(monotonicity::NAME) {
@@ -145,7 +149,8 @@ impl<E: Engine> Checkers<E> {
         }
         if self.enabled.has(leaders::NAME) {
             *checks += 1;
-            self.leaders.stepped(members[at].id, status, !E::CAPABILITIES.holes)?;
+            self.leaders
+                .stepped(members[at].id, status, !E::CAPABILITIES.holes)?;
         }
         if self.enabled.has(bounds::NAME) {
             *checks += 2;
@@ -190,7 +195,11 @@ impl<E: Engine> Checkers<E> {
     }
 
     pub(crate) fn restarted(&mut self, member: &Member<E>, at: usize) -> Checked {
-        if self.enabled.has(monotonicity::NAME) { self.monotonicity.stepped(member, at) } else { Ok(()) }
+        if self.enabled.has(monotonicity::NAME) {
+            self.monotonicity.stepped(member, at)
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs the checks after a member has applied `entry`. `digest` is the digest of the resulting state.
@@ -211,9 +220,14 @@ impl<E: Engine> Checkers<E> {
             membership_check?;
         }
         if self.enabled.has(agreement::NAME) {
-            self.agreement.applied(member.id, entry.index, fingerprint)?;
+            self.agreement
+                .applied(member.id, entry.index, fingerprint)?;
         }
-        if self.enabled.has(digests::NAME) { self.digests.state(entry.index, digest) } else { Ok(()) }
+        if self.enabled.has(digests::NAME) {
+            self.digests.state(entry.index, digest)
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs the checks after a member has restored a snapshot.
@@ -221,7 +235,11 @@ impl<E: Engine> Checkers<E> {
         if self.enabled.has(memberships::NAME) {
             self.memberships.restored(mark)?;
         }
-        if self.enabled.has(digests::NAME) { self.digests.state(mark.index, digest) } else { Ok(()) }
+        if self.enabled.has(digests::NAME) {
+            self.digests.state(mark.index, digest)
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs the checks before a write is acknowledged.
@@ -239,7 +257,11 @@ impl<E: Engine> Checkers<E> {
 
     /// Checks a repeated response to a command in a session.
     pub(crate) fn repeated(&self, ticket: u64, before: &Bytes, response: &Bytes) -> Checked {
-        if self.enabled.has(sessions::NAME) { sessions::repeated(ticket, before, response) } else { Ok(()) }
+        if self.enabled.has(sessions::NAME) {
+            sessions::repeated(ticket, before, response)
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks an unexpected reply to a request in a session.
@@ -275,9 +297,17 @@ impl<E: Engine> Checkers<E> {
         checks: &mut u64,
     ) -> Checked {
         // Removed nodes do not get the last entries.
-        let reached = |member: &&Member<E>| member.running.as_ref().map(|running| running.applier.applied());
+        let reached = |member: &&Member<E>| {
+            member
+                .running
+                .as_ref()
+                .map(|running| running.applier.applied())
+        };
         let Some(ledger) = members.iter().max_by_key(reached).and_then(Member::ledger) else {
-            return violated("a node is running at the end of the run", "all nodes are down".to_owned());
+            return violated(
+                "a node is running at the end of the run",
+                "all nodes are down".to_owned(),
+            );
         };
         *checks += 3 * history.operations().count() as u64;
         if self.enabled.has(sessions::NAME) {
@@ -289,7 +319,9 @@ impl<E: Engine> Checkers<E> {
             self.memberships.ended(admin_requests)?;
         }
         if self.enabled.has(digests::NAME) {
-            members.iter().try_for_each(|member| digests::ended(&member.initial_state, ledger))?;
+            members
+                .iter()
+                .try_for_each(|member| digests::ended(&member.initial_state, ledger))?;
         }
         if self.enabled.has(levels::NAME) {
             levels::ended(history, ledger)?;
@@ -300,13 +332,25 @@ impl<E: Engine> Checkers<E> {
         if self.enabled.has(linearizability::NAME) {
             linearizability::ended(history)?;
         }
-        if self.enabled.has(order::NAME) { order::ended(history) } else { Ok(()) }
+        if self.enabled.has(order::NAME) {
+            order::ended(history)
+        } else {
+            Ok(())
+        }
     }
 }
 
 /// Returns a violation of `property` unless `holds`.
-pub(crate) fn require(holds: bool, property: &'static str, what: impl FnOnce() -> String) -> Checked {
-    if holds { Ok(()) } else { violated(property, what()) }
+pub(crate) fn require(
+    holds: bool,
+    property: &'static str,
+    what: impl FnOnce() -> String,
+) -> Checked {
+    if holds {
+        Ok(())
+    } else {
+        violated(property, what())
+    }
 }
 
 pub(crate) fn violated(property: &'static str, what: String) -> Checked {

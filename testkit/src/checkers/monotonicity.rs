@@ -23,23 +23,42 @@ struct Seen {
 
 impl Monotonicity {
     pub(super) fn new(count: usize) -> Self {
-        Self { seen: vec![Seen::default(); count] }
+        Self {
+            seen: vec![Seen::default(); count],
+        }
     }
 
     pub(super) fn stepped<E: Engine>(&mut self, member: &Member<E>, at: usize) -> Checked {
-        let Some(engine) = member.engine() else { return Ok(()) };
+        let Some(engine) = member.engine() else {
+            return Ok(());
+        };
         let (status, seen) = (engine.standing(), &mut self.seen[at]);
-        let applied = member.running.as_ref().map_or(Index::ZERO, |running| running.applier.applied());
+        let applied = member
+            .running
+            .as_ref()
+            .map_or(Index::ZERO, |running| running.applier.applied());
         let has_decreased = status.generation.round < seen.round || status.commit < seen.commit;
         require(
             !has_decreased && applied >= seen.applied,
             "round, commit and applied never go back",
-            || format!("node {}: {status:?}, applied {applied}, after {seen:?}", member.id),
+            || {
+                format!(
+                    "node {}: {status:?}, applied {applied}, after {seen:?}",
+                    member.id
+                )
+            },
         )?;
-        let snapshot = member.disk.outline().snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
-        require(snapshot >= seen.durable_snapshot, "a snapshot's mark never goes back", || {
-            format!("node {}: {snapshot}", member.id)
-        })?;
+        let snapshot = member
+            .disk
+            .outline()
+            .snapshot
+            .as_ref()
+            .map_or(Index::ZERO, |mark| mark.index);
+        require(
+            snapshot >= seen.durable_snapshot,
+            "a snapshot's mark never goes back",
+            || format!("node {}: {snapshot}", member.id),
+        )?;
         *seen = Seen {
             durable_snapshot: snapshot,
             round: status.generation.round,
@@ -52,7 +71,10 @@ impl Monotonicity {
     pub(super) fn crashed(&mut self, at: usize) {
         // Volatile state may be lost.
         let durable_snapshot = self.seen[at].durable_snapshot;
-        self.seen[at] = Seen { durable_snapshot, ..Seen::default() };
+        self.seen[at] = Seen {
+            durable_snapshot,
+            ..Seen::default()
+        };
     }
 
     /// Resets all lower bounds of a member whose disk was replaced.

@@ -12,9 +12,11 @@ pub(super) fn ended(history: &History) -> Checked {
     for (op, operation) in history.operations() {
         if let Outcome::Wrote((index, offset, _)) = operation.result {
             let before = newest.insert(operation.asked, (index, offset));
-            require(before < Some((index, offset)), "first in, first out", || {
-                format!("command {op} is at {index}.{offset}, an earlier one at {before:?}")
-            })?;
+            require(
+                before < Some((index, offset)),
+                "first in, first out",
+                || format!("command {op} is at {index}.{offset}, an earlier one at {before:?}"),
+            )?;
         }
     }
     Ok(())

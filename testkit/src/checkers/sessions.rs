@@ -12,9 +12,16 @@ pub(super) const NAME: &str = "sessions";
 
 /// Checks that a repeated response equals the earlier response.
 pub(super) fn repeated(ticket: u64, before: &Bytes, response_bytes: &Bytes) -> Checked {
-    require(before == response_bytes, "a repeated command is answered the same", || {
-        format!("command {} was answered {before:?}, and then {response_bytes:?}", ticket & !IN_SESSION)
-    })
+    require(
+        before == response_bytes,
+        "a repeated command is answered the same",
+        || {
+            format!(
+                "command {} was answered {before:?}, and then {response_bytes:?}",
+                ticket & !IN_SESSION
+            )
+        },
+    )
 }
 
 /// Checks a reply that is neither a response to a command nor the first opening of a session.
@@ -29,25 +36,38 @@ pub(super) fn unexpected_reply(
         Err(Error::OutcomeUnknown { .. }) => has_response || request.ended,
         _ => false,
     };
-    require(is_expected, "a command in a session gets a response, or its session has ended", || {
-        format!("command {} of {request:?}: {reply:?}", ticket & !IN_SESSION)
-    })
+    require(
+        is_expected,
+        "a command in a session gets a response, or its session has ended",
+        || format!("command {} of {request:?}: {reply:?}", ticket & !IN_SESSION),
+    )
 }
 
 /// Checks that no command was applied twice, and that each acknowledged command is at the position in its response.
 pub(super) fn ended(session_requests: &SessionRequests, ledger: &Ledger) -> Checked {
-    if let Some(twice) = ledger.doubled.iter().find(|command| **command & IN_SESSION != 0) {
+    if let Some(twice) = ledger
+        .doubled
+        .iter()
+        .find(|command| **command & IN_SESSION != 0)
+    {
         let what = format!("command {} was applied twice", twice & !IN_SESSION);
         return violated("no numbered command is applied twice", what);
     }
-    for (ticket, request) in session_requests.requests().filter(|(_, request)| request.session.is_some()) {
-        let Some(response_bytes) = &request.answer else { continue };
+    for (ticket, request) in session_requests
+        .requests()
+        .filter(|(_, request)| request.session.is_some())
+    {
+        let Some(response_bytes) = &request.answer else {
+            continue;
+        };
         let response = <Ledger as StateMachine>::Response::decode(response_bytes.clone());
         let position = ledger.applied.get(&ticket);
         let is_applied = response.is_ok_and(|response| position == Some(&(response.0, response.1)));
-        require(is_applied, "no answered command in a session is lost", || {
-            format!("{request:?} is at {position:?}")
-        })?;
+        require(
+            is_applied,
+            "no answered command in a session is lost",
+            || format!("{request:?} is at {position:?}"),
+        )?;
     }
     Ok(())
 }

@@ -26,12 +26,20 @@ impl Transfers {
 
     /// Checks an admin request that was acknowledged as complete.
     pub(super) fn admin_request_completed(&self, record: &AdminRequestRecord) -> Checked {
-        let AdminRequest::Transfer { to } = record.admin_request else { return Ok(()) };
+        let AdminRequest::Transfer { to } = record.admin_request else {
+            return Ok(());
+        };
         let since = record.generation;
         let is_successor = |generation: &Generation| {
-            to.map_or(generation.round > since.round, |transfer_target| generation.node == transfer_target)
+            to.map_or(generation.round > since.round, |transfer_target| {
+                generation.node == transfer_target
+            })
         };
         let has_led = self.leader_generations.range(since..).any(is_successor);
-        require(has_led, "a completed leadership transfer has changed the leader", || format!("{record:?}"))
+        require(
+            has_led,
+            "a completed leadership transfer has changed the leader",
+            || format!("{record:?}"),
+        )
     }
 }

@@ -24,7 +24,12 @@ impl WipedMembers {
 
     /// Records the wiped members that the membership of the member at position `at` has added again.
     pub(super) fn record_additions<E: Engine>(&mut self, members: &[Member<E>], at: usize) {
-        let Some(engine) = members[at].engine().filter(|_| !self.is_excluded(&members[at])) else { return };
+        let Some(engine) = members[at]
+            .engine()
+            .filter(|_| !self.is_excluded(&members[at]))
+        else {
+            return;
+        };
         let membership = engine.membership();
         // A member's own disk is not recorded during the bootstrap, or while that member is being added again.
         if membership.store(members[at].id).is_none() {
@@ -32,20 +37,32 @@ impl WipedMembers {
         }
         let is_added = |member: &&Member<E>| {
             let known = membership.store(member.id);
-            member.wiped && membership.contains(member.id) && (known.is_none() || known == member.store())
+            member.wiped
+                && membership.contains(member.id)
+                && (known.is_none() || known == member.store())
         };
         let added_members = members.iter().filter(is_added);
         self.added.extend(added_members.map(|member| member.id));
     }
 
     pub(super) fn stepped<E: Engine>(&self, member: &Member<E>) -> Checked {
-        let Some(engine) = member.engine().filter(|_| self.is_excluded(member)) else { return Ok(()) };
+        let Some(engine) = member.engine().filter(|_| self.is_excluded(member)) else {
+            return Ok(());
+        };
         let (summary, role) = (member.disk.outline(), engine.standing().role);
         let is_empty =
             summary.snapshot.is_none() && summary.hard_state.is_none() && summary.runs().is_empty();
         let takes_part = !is_empty || matches!(role, Role::Leader | Role::Candidate);
-        require(!takes_part, "a wiped disk takes no part until its node is added again", || {
-            format!("node {} is {} on a disk that holds {summary:?}", member.id, role.as_str())
-        })
+        require(
+            !takes_part,
+            "a wiped disk takes no part until its node is added again",
+            || {
+                format!(
+                    "node {} is {} on a disk that holds {summary:?}",
+                    member.id,
+                    role.as_str()
+                )
+            },
+        )
     }
 }

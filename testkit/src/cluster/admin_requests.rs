@@ -51,16 +51,25 @@ impl AdminRequests {
             | AdminRequest::Promote { node: added }
             | AdminRequest::Readmit { node: added, .. } => *added == node,
             AdminRequest::Replace { membership } => membership.contains(node),
-            AdminRequest::Remove { .. } | AdminRequest::SetAddress { .. } | AdminRequest::Transfer { .. } => {
-                false
-            }
+            AdminRequest::Remove { .. }
+            | AdminRequest::SetAddress { .. }
+            | AdminRequest::Transfer { .. } => false,
         };
-        self.records.iter().any(|(ticket, record)| may_have_effect(*ticket, record) && adds(record))
+        self.records
+            .iter()
+            .any(|(ticket, record)| may_have_effect(*ticket, record) && adds(record))
     }
 
     /// Ends the open requests of a crashed incarnation with an unknown outcome.
     pub(crate) fn abandon_open(&mut self, node: (NodeId, u64)) {
-        let lost = self.records.values_mut().filter(|record| record.receiver == node && record.end.is_none());
-        lost.for_each(|record| record.end = Some(Err(Error::OutcomeUnknown { reason: "its node is gone" })));
+        let lost = self
+            .records
+            .values_mut()
+            .filter(|record| record.receiver == node && record.end.is_none());
+        lost.for_each(|record| {
+            record.end = Some(Err(Error::OutcomeUnknown {
+                reason: "its node is gone",
+            }))
+        });
     }
 }

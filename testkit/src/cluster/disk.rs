@@ -8,7 +8,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use consensus_api::{
-    Batch, Entry, Identity, Index, LogSummary, Recovered, SnapshotMark, StorageError, StoreId, WriteSeq,
+    Batch, Entry, Identity, Index, LogSummary, Recovered, SnapshotMark, StorageError, StoreId,
+    WriteSeq,
 };
 
 use super::medium::{Backing, Medium, OnMedium};
@@ -49,25 +50,44 @@ pub(crate) enum StartFailure {
 impl Disk {
     /// Creates a disk that is backed by a real log on `medium`.
     pub(crate) fn on(medium: impl Medium) -> Self {
-        Self { backing: Some(Box::new(OnMedium { medium, log: None })), ..Self::default() }
+        Self {
+            backing: Some(Box::new(OnMedium { medium, log: None })),
+            ..Self::default()
+        }
     }
 
     /// Opens the disk for a starting node. On a medium, also checks the recovered log and snapshot against the model.
     pub(crate) fn open(&mut self, identity: &Identity) -> Result<Recovered, StartFailure> {
         let Some(backing) = &mut self.backing else {
-            let store =
-                StoreId(u128::from(identity.node.0) | u128::from(self.replaced_image.is_some()) << 64);
+            let store = StoreId(
+                u128::from(identity.node.0) | u128::from(self.replaced_image.is_some()) << 64,
+            );
             let summary = self.outline().clone();
             let is_substitute = self.is_substitute;
-            return Ok(Recovered { store, outline: summary, is_substitute, notes: Vec::new() });
+            return Ok(Recovered {
+                store,
+                outline: summary,
+                is_substitute,
+                notes: Vec::new(),
+            });
         };
         let opened = backing.open(identity).map_err(StartFailure::Refused)?;
         let found = Image::of(opened.recovered.outline.clone(), opened.entries);
-        if !is_valid_recovery(&found, self.writes.durable.clone(), std::mem::take(&mut self.interrupted)) {
-            let what = format!("acknowledged: {:?}; found: {:?}", self.outline(), found.outline());
+        if !is_valid_recovery(
+            &found,
+            self.writes.durable.clone(),
+            std::mem::take(&mut self.interrupted),
+        ) {
+            let what = format!(
+                "acknowledged: {:?}; found: {:?}",
+                self.outline(),
+                found.outline()
+            );
             return Err(StartFailure::Wrong(what));
         }
-        let newest = |snapshot: &Option<(SnapshotMark, Bytes)>| snapshot.as_ref().map(|(mark, _)| mark.index);
+        let newest = |snapshot: &Option<(SnapshotMark, Bytes)>| {
+            snapshot.as_ref().map(|(mark, _)| mark.index)
+        };
         if newest(&opened.snapshot) < newest(&self.snapshot) {
             let (found, expected) = (newest(&opened.snapshot), newest(&self.snapshot));
             return Err(StartFailure::Wrong(format!(
@@ -75,7 +95,10 @@ impl Disk {
             )));
         }
         (self.writes.durable, self.snapshot, self.damaged) = (found, opened.snapshot, None);
-        Ok(Recovered { is_substitute: self.is_substitute, ..opened.recovered })
+        Ok(Recovered {
+            is_substitute: self.is_substitute,
+            ..opened.recovered
+        })
     }
 
     /// Submits a write. Returns false if the batch is lazy, so that there is no sync to wait for.
@@ -87,9 +110,13 @@ impl Disk {
         self.deferred.merge(batch);
         if lazy {
             // A medium writes lazy operations, but does not sync them.
-            self.backing.as_mut().map_or(Ok(None), |backing| backing.perform_writes())?;
+            self.backing
+                .as_mut()
+                .map_or(Ok(None), |backing| backing.perform_writes())?;
         } else {
-            self.writes.pending.push_back((seq, std::mem::take(&mut self.deferred)));
+            self.writes
+                .pending
+                .push_back((seq, std::mem::take(&mut self.deferred)));
         }
         Ok(!lazy)
     }
@@ -101,7 +128,9 @@ impl Disk {
 
     /// Completes the oldest write in flight; on a medium, all writes that the medium reports durable. Returns the last completed write.
     pub(crate) fn finish(&mut self) -> Result<Option<WriteSeq>, StorageError> {
-        let Some((oldest, _)) = self.writes.pending.front() else { return Ok(None) };
+        let Some((oldest, _)) = self.writes.pending.front() else {
+            return Ok(None);
+        };
         let mut upto = *oldest;
         if let Some(backing) = &mut self.backing {
             match backing.perform_writes() {
@@ -120,7 +149,12 @@ impl Disk {
     /// Marks the writes in flight as interrupted.
     fn interrupt(&mut self) {
         if !self.writes.pending.is_empty() {
-            self.interrupted = self.writes.pending.drain(..).map(|(_, batch)| batch).collect();
+            self.interrupted = self
+                .writes
+                .pending
+                .drain(..)
+                .map(|(_, batch)| batch)
+                .collect();
         }
     }
 
@@ -146,7 +180,11 @@ impl Disk {
         self.writes.pending.clear();
     }
 
-    pub(crate) fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
+    pub(crate) fn read(
+        &self,
+        range: Range<Index>,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, StorageError> {
         match &self.backing {
             Some(backing) => backing.read(range, bytes_max),
             None => Ok(self.writes.durable.read(range, bytes_max)),
@@ -154,8 +192,16 @@ impl Disk {
     }
 
     /// Stores a snapshot, unless a newer snapshot is stored.
-    pub(crate) fn store_snapshot(&mut self, mark: SnapshotMark, bytes: Bytes) -> Result<(), StorageError> {
-        if self.snapshot.as_ref().is_none_or(|(old, _)| old.index <= mark.index) {
+    pub(crate) fn store_snapshot(
+        &mut self,
+        mark: SnapshotMark,
+        bytes: Bytes,
+    ) -> Result<(), StorageError> {
+        if self
+            .snapshot
+            .as_ref()
+            .is_none_or(|(old, _)| old.index <= mark.index)
+        {
             if let Some(backing) = &mut self.backing {
                 backing.store_snapshot(&mark, &bytes)?;
             }
@@ -169,12 +215,18 @@ impl Disk {
         self.close();
         self.inject(DiskFault::Wiped, rng);
         let replaced_image = Some(std::mem::take(&mut self.writes.durable));
-        *self = Self { backing: self.backing.take(), replaced_image, ..Self::default() };
+        *self = Self {
+            backing: self.backing.take(),
+            replaced_image,
+            ..Self::default()
+        };
     }
 
     /// Injects a fault. Returns false if this disk does not support the fault.
     pub(crate) fn inject(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
-        self.backing.as_mut().is_some_and(|backing| backing.inject(fault, rng))
+        self.backing
+            .as_mut()
+            .is_some_and(|backing| backing.inject(fault, rng))
     }
 
     /// Cancels all pending faults.
@@ -206,6 +258,8 @@ impl Disk {
 
 impl fmt::Debug for Disk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Disk").field("durable", &self.outline()).finish_non_exhaustive()
+        f.debug_struct("Disk")
+            .field("durable", &self.outline())
+            .finish_non_exhaustive()
     }
 }

@@ -50,11 +50,20 @@ pub enum Kind {
 
 impl Kind {
     /// A linearizable read.
-    pub const READ: Self = Self::Read { level: ReadLevel::Linearizable, floor: 0 };
+    pub const READ: Self = Self::Read {
+        level: ReadLevel::Linearizable,
+        floor: 0,
+    };
 
     /// Returns whether this is a read that must be linearizable: at level `Linearizable` or `Lease`.
     pub const fn is_linearizable_read(self) -> bool {
-        matches!(self, Self::Read { level: ReadLevel::Linearizable | ReadLevel::Lease, .. })
+        matches!(
+            self,
+            Self::Read {
+                level: ReadLevel::Linearizable | ReadLevel::Lease,
+                ..
+            }
+        )
     }
 }
 
@@ -82,17 +91,31 @@ impl History {
     pub(crate) fn begin(&mut self, asked: (NodeId, u64), invoked: Time, kind: Kind) -> OpId {
         let op = self.operations.len() as u64 + 1;
         let key = op % KEYS;
-        let operation = Operation { asked, invoked, answered: None, kind, key, result: Result::Open };
+        let operation = Operation {
+            asked,
+            invoked,
+            answered: None,
+            kind,
+            key,
+            result: Result::Open,
+        };
         self.operations.insert(op, operation);
         self.open += 1;
         op
     }
 
     pub(crate) fn end(&mut self, op: OpId, now: Time, result: Result) {
-        if let Some(operation) = self.operations.get_mut(&op).filter(|it| it.result == Result::Open) {
+        if let Some(operation) = self
+            .operations
+            .get_mut(&op)
+            .filter(|it| it.result == Result::Open)
+        {
             if let Result::Wrote(answer) = result {
                 let newer = |known: &Answer| (known.0, known.1) < (answer.0, answer.1);
-                self.last_answered = self.last_answered.filter(|known| !newer(known)).or(Some(answer));
+                self.last_answered = self
+                    .last_answered
+                    .filter(|known| !newer(known))
+                    .or(Some(answer));
             }
             operation.answered = Some(now);
             operation.result = result;
@@ -109,20 +132,57 @@ impl History {
         value: Option<u64>,
         is_sole_quorum: bool,
     ) -> &'static str {
-        let asked = self.operations.get(&op).map(|it| (it.kind, it.invoked == now && !is_sole_quorum));
+        let asked = self
+            .operations
+            .get(&op)
+            .map(|it| (it.kind, it.invoked == now && !is_sole_quorum));
         self.end(op, now, Result::Read { seen, value });
         match asked {
-            Some((Kind::Read { level: ReadLevel::Lease, .. }, true)) => "reads out of a lease",
-            Some((Kind::Read { level: ReadLevel::Lease, .. }, false)) => "lease reads confirmed by a quorum",
-            Some((Kind::Read { level: ReadLevel::AtLeast(_), .. }, _)) => "reads of one's own writes",
-            Some((Kind::Read { level: ReadLevel::Stale { .. }, .. }, true)) => "stale reads at once",
-            Some((Kind::Read { level: ReadLevel::Stale { .. }, .. }, false)) => "stale reads that asked",
+            Some((
+                Kind::Read {
+                    level: ReadLevel::Lease,
+                    ..
+                },
+                true,
+            )) => "reads out of a lease",
+            Some((
+                Kind::Read {
+                    level: ReadLevel::Lease,
+                    ..
+                },
+                false,
+            )) => "lease reads confirmed by a quorum",
+            Some((
+                Kind::Read {
+                    level: ReadLevel::AtLeast(_),
+                    ..
+                },
+                _,
+            )) => "reads of one's own writes",
+            Some((
+                Kind::Read {
+                    level: ReadLevel::Stale { .. },
+                    ..
+                },
+                true,
+            )) => "stale reads at once",
+            Some((
+                Kind::Read {
+                    level: ReadLevel::Stale { .. },
+                    ..
+                },
+                false,
+            )) => "stale reads that asked",
             _ => "reads answered",
         }
     }
 
     pub(crate) fn fail(&mut self, op: OpId, now: Time, error: &Error) {
-        let result = if error.may_have_happened() { Result::Unknown } else { Result::Failed };
+        let result = if error.may_have_happened() {
+            Result::Unknown
+        } else {
+            Result::Failed
+        };
         self.end(op, now, result);
     }
 
@@ -133,7 +193,10 @@ impl History {
 
     /// Ends the open operations of a crashed incarnation with an unknown outcome.
     pub(crate) fn abandon_open(&mut self, asked: (NodeId, u64), now: Time) {
-        let lost = self.operations.iter().filter(|(_, it)| it.asked == asked && it.result == Result::Open);
+        let lost = self
+            .operations
+            .iter()
+            .filter(|(_, it)| it.asked == asked && it.result == Result::Open);
         for op in lost.map(|(op, _)| *op).collect::<Vec<_>>() {
             self.end(op, now, Result::Unknown);
         }
@@ -146,7 +209,9 @@ impl History {
 
     /// Returns whether operation `op` has no response yet.
     pub fn is_open(&self, op: u64) -> bool {
-        self.operations.get(&op).is_some_and(|it| it.result == Result::Open)
+        self.operations
+            .get(&op)
+            .is_some_and(|it| it.result == Result::Open)
     }
 
     /// Returns the number of operations without a response.
@@ -156,6 +221,8 @@ impl History {
 
     /// Returns the operations with their numbers, in the order of invocation.
     pub fn operations(&self) -> impl Iterator<Item = (u64, &Operation)> {
-        self.operations.iter().map(|(op, operation)| (*op, operation))
+        self.operations
+            .iter()
+            .map(|(op, operation)| (*op, operation))
     }
 }

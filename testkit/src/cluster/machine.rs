@@ -36,15 +36,25 @@ impl StateMachine for Ledger {
 
     fn apply(&mut self, at: ApplyContext, (command, padding): (u64, Vec<u8>)) -> (u64, u32, u64) {
         let before = self.applied.len() as u64;
-        if self.applied.insert(command, (at.index.0, at.offset)).is_some() {
+        if self
+            .applied
+            .insert(command, (at.index.0, at.offset))
+            .is_some()
+        {
             self.doubled.push(command);
         }
         if command & IN_SESSION == 0 {
             self.latest.insert(command % KEYS, command);
         }
-        [command, at.index.0, at.offset.into(), at.time.0, padding.len() as u64]
-            .into_iter()
-            .for_each(|part| self.digest(part));
+        [
+            command,
+            at.index.0,
+            at.offset.into(),
+            at.time.0,
+            padding.len() as u64,
+        ]
+        .into_iter()
+        .for_each(|part| self.digest(part));
         (at.index.0, at.offset, before)
     }
 
@@ -66,15 +76,24 @@ impl StateMachine for Ledger {
 impl Ledger {
     /// Returns a non-empty initial state. It contains a single command that no client sends.
     pub(crate) fn initial(digest: u64) -> Self {
-        Self { applied: BTreeMap::from([(IN_SESSION, (0, 0))]), digest, ..Self::default() }
+        Self {
+            applied: BTreeMap::from([(IN_SESSION, (0, 0))]),
+            digest,
+            ..Self::default()
+        }
     }
 
     /// Returns whether this state contains all commands of `earlier`, at the same positions.
     pub(crate) fn continues(&self, earlier: &Self) -> bool {
-        earlier.applied.iter().all(|(command, at)| self.applied.get(command) == Some(at))
+        earlier
+            .applied
+            .iter()
+            .all(|(command, at)| self.applied.get(command) == Some(at))
     }
 
     fn digest(&mut self, part: u64) {
-        self.digest = (self.digest ^ part).wrapping_mul(0x0100_0000_01b3).rotate_left(23);
+        self.digest = (self.digest ^ part)
+            .wrapping_mul(0x0100_0000_01b3)
+            .rotate_left(23);
     }
 }

@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use consensus_api::{
-    Batch, Entry, Identity, Index, LogReader, LogStorage, Recovered, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark,
-    SnapshotStorage, StorageError, WriteSeq,
+    Batch, Entry, Identity, Index, LogReader, LogStorage, Recovered, SNAPSHOT_CHUNK_BYTES_MAX,
+    SnapshotMark, SnapshotStorage, StorageError, WriteSeq,
 };
 
 use crate::Random;
@@ -72,15 +72,25 @@ pub(crate) struct OnMedium<M: Medium> {
 
 impl<M: Medium> fmt::Debug for OnMedium<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("OnMedium").field("medium", &self.medium).finish_non_exhaustive()
+        f.debug_struct("OnMedium")
+            .field("medium", &self.medium)
+            .finish_non_exhaustive()
     }
 }
 
-async fn read_snapshot(from: &dyn SnapshotStorage) -> Result<Option<(SnapshotMark, Bytes)>, StorageError> {
-    let Some(reader) = from.latest().await? else { return Ok(None) };
+async fn read_snapshot(
+    from: &dyn SnapshotStorage,
+) -> Result<Option<(SnapshotMark, Bytes)>, StorageError> {
+    let Some(reader) = from.latest().await? else {
+        return Ok(None);
+    };
     let mut bytes = Vec::new();
     while (bytes.len() as u64) < reader.len() {
-        bytes.extend_from_slice(&reader.read_at(bytes.len() as u64, SNAPSHOT_CHUNK_BYTES_MAX).await?);
+        bytes.extend_from_slice(
+            &reader
+                .read_at(bytes.len() as u64, SNAPSHOT_CHUNK_BYTES_MAX)
+                .await?,
+        );
     }
     Ok(Some((reader.mark().clone(), bytes.into())))
 }
@@ -92,15 +102,23 @@ impl<M: Medium> Backing for OnMedium<M> {
         let entries = expect_ready(log.reader().read(Index(1)..Index(u64::MAX), usize::MAX))?;
         let snapshot = expect_ready(read_snapshot(&*log.snapshots()))?;
         self.log = Some(log);
-        Ok(Opened { recovered, entries, snapshot })
+        Ok(Opened {
+            recovered,
+            entries,
+            snapshot,
+        })
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        self.log.as_mut().map_or(Ok(()), |log| log.submit(seq, batch))
+        self.log
+            .as_mut()
+            .map_or(Ok(()), |log| log.submit(seq, batch))
     }
 
     fn perform_writes(&mut self) -> Result<Option<WriteSeq>, StorageError> {
-        let Some(log) = &mut self.log else { return Ok(None) };
+        let Some(log) = &mut self.log else {
+            return Ok(None);
+        };
         match log.poll_durable(&mut Context::from_waker(Waker::noop())) {
             Poll::Ready(durable) => durable.map(Some),
             Poll::Pending => Ok(None),
@@ -108,7 +126,9 @@ impl<M: Medium> Backing for OnMedium<M> {
     }
 
     fn read(&self, range: Range<Index>, bytes_max: usize) -> Result<Vec<Entry>, StorageError> {
-        self.log.as_ref().map_or(Ok(Vec::new()), |log| expect_ready(log.reader().read(range, bytes_max)))
+        self.log.as_ref().map_or(Ok(Vec::new()), |log| {
+            expect_ready(log.reader().read(range, bytes_max))
+        })
     }
 
     fn store_snapshot(&mut self, mark: &SnapshotMark, bytes: &Bytes) -> Result<(), StorageError> {

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use consensus_api::{
-    ClusterName, Engine, EngineStatus, Identity, Incarnation, Index, LogSummary, LogTime, Membership, NodeId,
-    SnapshotMark, StateMachine, StoreId, Time,
+    ClusterName, Engine, EngineStatus, Identity, Incarnation, Index, LogSummary, LogTime,
+    Membership, NodeId, SnapshotMark, StateMachine, StoreId, Time,
 };
 use node::{Applier, ApplyWork, NodeConfig, Replica, ReplicaSetup};
 
@@ -83,7 +83,10 @@ impl<E: Engine> Member<E> {
         disk: Disk,
         random: Random,
     ) -> Self {
-        let ClockError { wall_offset_ms, drift_permille } = clock_error;
+        let ClockError {
+            wall_offset_ms,
+            drift_permille,
+        } = clock_error;
         Self {
             id,
             incarnation: 0,
@@ -115,7 +118,9 @@ impl<E: Engine> Member<E> {
 
     /// Returns whether the entry is durable on this node's disk, or was durable on the disk that it lost.
     pub(crate) fn has_held(&self, index: Index, fingerprint: (u32, u64)) -> bool {
-        self.disk.images().any(|image| image.covers(index, fingerprint))
+        self.disk
+            .images()
+            .any(|image| image.covers(index, fingerprint))
     }
 
     /// Converts simulated time to the node's drifting monotonic clock.
@@ -150,23 +155,38 @@ impl<E: Engine> Member<E> {
     pub(crate) fn start(&mut self, now: Time, has_workload: bool) -> Result<(), StartFailure> {
         self.incarnation += 1;
         let wrong = |what: String| StartFailure::Wrong(what);
-        let cluster =
-            ClusterName::new("simulated").ok_or_else(|| wrong("the cluster name is invalid".to_owned()))?;
+        let cluster = ClusterName::new("simulated")
+            .ok_or_else(|| wrong("the cluster name is invalid".to_owned()))?;
         let incarnation = Incarnation(self.id.0 << 32 | self.incarnation);
-        let mut identity =
-            Identity { cluster, node: self.id, engine: E::NAME, store: StoreId::default(), incarnation };
+        let mut identity = Identity {
+            cluster,
+            node: self.id,
+            engine: E::NAME,
+            store: StoreId::default(),
+            incarnation,
+        };
         let recovered = self.disk.open(&identity)?;
         identity.store = recovered.store;
         // A later start runs the same version or a newer version.
         let version = (now.0 / VERSION_EVERY_NANOS) as u32;
-        let membership =
-            recovered.outline.snapshot.as_ref().map_or(&self.initial_members, |mark| &mark.membership);
-        let mut applier =
-            Applier::new(Ledger { runs: version, ..self.initial_state.clone() }, membership.clone());
+        let membership = recovered
+            .outline
+            .snapshot
+            .as_ref()
+            .map_or(&self.initial_members, |mark| &mark.membership);
+        let mut applier = Applier::new(
+            Ledger {
+                runs: version,
+                ..self.initial_state.clone()
+            },
+            membership.clone(),
+        );
         let snapshot = self.disk.snapshot().cloned();
         if let Some((mark, bytes)) = &snapshot {
             let (mut node_part, _) = split_snapshot(bytes, has_workload);
-            applier.restore(mark.clone(), &mut node_part).map_err(|failure| wrong(failure.0))?;
+            applier
+                .restore(mark.clone(), &mut node_part)
+                .map_err(|failure| wrong(failure.0))?;
         }
         let setup = ReplicaSetup {
             identity,
@@ -178,8 +198,11 @@ impl<E: Engine> Member<E> {
             engine: self.engine.clone(),
             is_hosted: false,
         };
-        let mut replica = Replica::new(setup, recovered).map_err(|error| wrong(error.to_string()))?;
-        replica.attach(&mut applier, true).map_err(|error| wrong(error.to_string()))?;
+        let mut replica =
+            Replica::new(setup, recovered).map_err(|error| wrong(error.to_string()))?;
+        replica
+            .attach(&mut applier, true)
+            .map_err(|error| wrong(error.to_string()))?;
         replica.log_time_passes(self.local(now), applier.log_time());
         self.running = Some(Running {
             status: replica.standing(),
@@ -209,7 +232,9 @@ impl<E: Engine> Member<E> {
     /// Returns engines recovered from the node's current disk and from the disk that it lost. They show what the node would know after a
     /// power loss, and what it had promised earlier.
     pub(crate) fn recovered_engines(&self) -> impl Iterator<Item = E> {
-        self.disk.images().filter_map(|image| self.recovered(image.outline()))
+        self.disk
+            .images()
+            .filter_map(|image| self.recovered(image.outline()))
     }
 
     fn recovered(&self, summary: &LogSummary) -> Option<E> {
@@ -227,24 +252,34 @@ impl<E: Engine> Member<E> {
 
     /// Returns the id of the node's disk, while the node is running.
     pub(crate) fn store(&self) -> Option<StoreId> {
-        self.running.as_ref().map(|running| running.replica.identity().store)
+        self.running
+            .as_ref()
+            .map(|running| running.replica.identity().store)
     }
 
     /// Returns whether the node has a substitute disk and is a voter with that disk.
     pub(crate) fn votes_again(&self) -> bool {
-        let votes =
-            |members: &Membership| members.is_voter(self.id) && members.store(self.id) == self.store();
-        self.disk.is_substitute && self.engine().is_some_and(|engine| votes(engine.membership()))
+        let votes = |members: &Membership| {
+            members.is_voter(self.id) && members.store(self.id) == self.store()
+        };
+        self.disk.is_substitute
+            && self
+                .engine()
+                .is_some_and(|engine| votes(engine.membership()))
     }
 
     /// Returns the engine, or `None` while the node is down.
     pub fn engine(&self) -> Option<&E> {
-        self.running.as_ref().map(|running| running.replica.engine())
+        self.running
+            .as_ref()
+            .map(|running| running.replica.engine())
     }
 
     /// Returns the state machine, or `None` while the node is down.
     pub fn ledger(&self) -> Option<&Ledger> {
-        self.running.as_ref().map(|running| running.applier.machine())
+        self.running
+            .as_ref()
+            .map(|running| running.applier.machine())
     }
 }
 
@@ -274,7 +309,9 @@ impl<E: Engine> Running<E> {
         let point = self.applier.snapshot().map_err(|failure| failure.0)?;
         let mark = point.mark.clone();
         let mut bytes = Vec::new();
-        point.write_to(&mut bytes).map_err(|error| error.to_string())?;
+        point
+            .write_to(&mut bytes)
+            .map_err(|error| error.to_string())?;
         Ok((mark, bytes.into()))
     }
 }

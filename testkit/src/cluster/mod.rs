@@ -37,6 +37,7 @@ pub struct Violation {
 /// Splits a snapshot into the node's part and the workload's part.
 pub(crate) fn split_snapshot(snapshot: &[u8], has_workload: bool) -> (&[u8], &[u8]) {
     let both = snapshot.split_last_chunk().filter(|_| has_workload);
-    let parts = both.and_then(|(both, length)| both.split_at_checked(u64::from_le_bytes(*length) as usize));
+    let parts =
+        both.and_then(|(both, length)| both.split_at_checked(u64::from_le_bytes(*length) as usize));
     parts.unwrap_or((snapshot, &[]))
 }

@@ -36,19 +36,25 @@ const IN_FLIGHT_MAX: usize = 3;
 impl SessionRequests {
     /// Returns the requests with their tickets. A ticket is also the number of the request's command.
     pub fn requests(&self) -> impl Iterator<Item = (u64, &Request)> {
-        self.requests.iter().map(|(ticket, request)| (*ticket, request))
+        self.requests
+            .iter()
+            .map(|(ticket, request)| (*ticket, request))
     }
 
     /// Returns whether no client waits for a response.
     pub(crate) fn is_idle(&self) -> bool {
-        self.requests.values().all(|request| request.answer.is_some() || request.ended)
+        self.requests
+            .values()
+            .all(|request| request.answer.is_some() || request.ended)
     }
 
     /// Records a client's next request, and returns its ticket. Returns `None` if the client has too many requests in flight.
     pub(crate) fn begin(&mut self, client: u64) -> Option<u64> {
         let session = *self.clients.entry(client).or_default();
-        let of_session = |request: &&Request| request.client == client && request.session == session;
-        let open = |request: &&Request| of_session(request) && request.answer.is_none() && !request.ended;
+        let of_session =
+            |request: &&Request| request.client == client && request.session == session;
+        let open =
+            |request: &&Request| of_session(request) && request.answer.is_none() && !request.ended;
         let limit = if session.is_some() { IN_FLIGHT_MAX } else { 1 };
         if self.requests.values().filter(open).count() >= limit {
             return None;
@@ -56,20 +62,40 @@ impl SessionRequests {
         let sequence = self.requests.values().filter(of_session).count() as u64 + 1;
         self.newest += 1;
         let ticket = IN_SESSION | self.newest;
-        self.requests.insert(ticket, Request { client, session, sequence, answer: None, ended: false });
+        self.requests.insert(
+            ticket,
+            Request {
+                client,
+                session,
+                sequence,
+                answer: None,
+                ended: false,
+            },
+        );
         Some(ticket)
     }
 
     /// Returns the lowest sequence number without a response in `session`, or `u64::MAX` if there is none.
     pub(crate) fn lowest_open(&self, session: SessionId) -> u64 {
-        let open = |request: &&Request| request.session == Some(session) && request.answer.is_none();
-        let lowest = self.requests.values().filter(open).map(|request| request.sequence).min();
+        let open =
+            |request: &&Request| request.session == Some(session) && request.answer.is_none();
+        let lowest = self
+            .requests
+            .values()
+            .filter(open)
+            .map(|request| request.sequence)
+            .min();
         lowest.unwrap_or(u64::MAX)
     }
 
     pub(crate) fn end_session(&mut self, session: SessionId) {
-        let of_session = self.requests.values_mut().filter(|request| request.session == Some(session));
-        of_session.filter(|request| request.answer.is_none()).for_each(|request| request.ended = true);
+        let of_session = self
+            .requests
+            .values_mut()
+            .filter(|request| request.session == Some(session));
+        of_session
+            .filter(|request| request.answer.is_none())
+            .for_each(|request| request.ended = true);
         self.clients
             .values_mut()
             .filter(|current| **current == Some(session))

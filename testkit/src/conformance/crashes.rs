@@ -74,10 +74,13 @@ where
                 format!("after a crash in operation {fails_at} the log cannot be opened: {error}"),
             )
         })?;
-        let found =
-            DrivenLog::attach(log, ATOMIC).and_then(|log| check_prefix_of_batches(&log, &batches, durable));
+        let found = DrivenLog::attach(log, ATOMIC)
+            .and_then(|log| check_prefix_of_batches(&log, &batches, durable));
         found.map_err(|broken| {
-            Broken::new(broken.promise, format!("a crash in operation {fails_at}: {}", broken.what))
+            Broken::new(
+                broken.promise,
+                format!("a crash in operation {fails_at}: {}", broken.what),
+            )
         })?;
         if finished {
             return require(fails_at > 1, SUITE, || {
@@ -85,12 +88,20 @@ where
             });
         }
     }
-    Err(Broken::new(SUITE, format!("the power still failed in operation {OPERATIONS_MAX}")))
+    Err(Broken::new(
+        SUITE,
+        format!("the power still failed in operation {OPERATIONS_MAX}"),
+    ))
 }
 
 /// Writes the batches until the power fails. Returns the number of batches reported durable, and whether all batches were written.
-fn write_until_power_fails<S: LogStorage>(log: S, batches: &[Batch]) -> Result<(usize, bool), Broken> {
-    let Ok(mut log) = DrivenLog::attach(log, DURABLE) else { return Ok((0, false)) };
+fn write_until_power_fails<S: LogStorage>(
+    log: S,
+    batches: &[Batch],
+) -> Result<(usize, bool), Broken> {
+    let Ok(mut log) = DrivenLog::attach(log, DURABLE) else {
+        return Ok((0, false));
+    };
     let mut submitted_seqs: Vec<WriteSeq> = Vec::new();
     for (at, batch) in batches.iter().enumerate() {
         let submitted = log.submit(batch.clone());
@@ -101,7 +112,10 @@ fn write_until_power_fails<S: LogStorage>(log: S, batches: &[Batch]) -> Result<(
             !settles || log.settle().is_ok()
         });
         if !is_ok {
-            let durable = submitted_seqs.iter().filter(|seq| **seq <= log.durable()).count();
+            let durable = submitted_seqs
+                .iter()
+                .filter(|seq| **seq <= log.durable())
+                .count();
             check_stays_poisoned(log.storage(), batch)?;
             return Ok((durable, false));
         }

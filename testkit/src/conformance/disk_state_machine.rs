@@ -48,7 +48,8 @@ impl<D: DiskStateMachine> Databases<D> {
 
     fn open_in(&self, directory: &Path) -> Result<OnDisk<D>, Failure> {
         let open = self.open.clone();
-        OnDisk::open(directory, move |path| open(path)).map_err(|error| Failure::with_sources(&*error))
+        OnDisk::open(directory, move |path| open(path))
+            .map_err(|error| Failure::with_sources(&*error))
     }
 
     /// Starts a replica on the files that `replica` would leave if its process were killed now.
@@ -62,7 +63,11 @@ impl<D: DiskStateMachine> Databases<D> {
 }
 
 fn directory_of<D: DiskStateMachine>(replica: &Applier<OnDisk<D>>) -> PathBuf {
-    replica.erased().database().map(|database| database.directory().to_owned()).unwrap_or_default()
+    replica
+        .erased()
+        .database()
+        .map(|database| database.directory().to_owned())
+        .unwrap_or_default()
 }
 
 /// Checks the guarantees. The arguments are as for [`disk_state_machine`](fn@super::disk_state_machine).
@@ -74,12 +79,19 @@ pub fn all<D: DiskStateMachine, V: PartialEq>(
     commands: impl Fn() -> Vec<D::Command>,
     observe: impl Fn(&D) -> V,
 ) -> Result<(), Broken> {
-    let databases = Databases { open: Arc::new(open), directories: RefCell::default() };
+    let databases = Databases {
+        open: Arc::new(open),
+        directories: RefCell::default(),
+    };
     let make = || databases.open(&DatabaseImage::default());
     let is_same = |one: &Applier<OnDisk<D>>, other: &Applier<OnDisk<D>>| {
         Ok(observe(one.machine()) == observe(other.machine()))
     };
-    let subject = |promise| Subject { promise, make: &make, is_same: &is_same };
+    let subject = |promise| Subject {
+        promise,
+        make: &make,
+        is_same: &is_same,
+    };
     records(&subject(RECORDS))?;
     let script = Script::record(&subject(DETERMINISTIC), commands())?;
     batches(&subject(DETERMINISTIC), &script)?;
@@ -92,14 +104,27 @@ pub fn all<D: DiskStateMachine, V: PartialEq>(
 
 /// Checks that records of any size are stored and replaced, and that other records stay.
 fn records<D: DiskStateMachine>(subject: &Subject<'_, OnDisk<D>>) -> Result<(), Broken> {
-    let Some(database) = subject.start()?.erased().database().cloned() else { return Ok(()) };
-    let record = |key| subject.attempt(format_args!("record {key} cannot be read"), || database.record(key));
-    require(record(7)?.is_none(), RECORDS, || "a record that was never stored is not `None`".to_owned())?;
+    let Some(database) = subject.start()?.erased().database().cloned() else {
+        return Ok(());
+    };
+    let record = |key| {
+        subject.attempt(format_args!("record {key} cannot be read"), || {
+            database.record(key)
+        })
+    };
+    require(record(7)?.is_none(), RECORDS, || {
+        "a record that was never stored is not `None`".to_owned()
+    })?;
     let large: Vec<u8> = (0..=u8::MAX).cycle().take(1 << 20).collect();
-    let transactions: [Records; 3] =
-        [vec![(7, large), (70_000, vec![0, 0xff])], vec![(7, vec![1])], vec![(7, Vec::new())]];
+    let transactions: [Records; 3] = [
+        vec![(7, large), (70_000, vec![0, 0xff])],
+        vec![(7, vec![1])],
+        vec![(7, Vec::new())],
+    ];
     for records in &transactions {
-        subject.attempt("records cannot be stored", || database.commit(0, &mut |_| Ok(records.clone())))?;
+        subject.attempt("records cannot be stored", || {
+            database.commit(0, &mut |_| Ok(records.clone()))
+        })?;
         for (key, value) in [&records[0], &transactions[0][1]] {
             require(record(*key)?.as_ref() == Some(value), RECORDS, || {
                 format!(
@@ -113,13 +138,22 @@ fn records<D: DiskStateMachine>(subject: &Subject<'_, OnDisk<D>>) -> Result<(), 
 }
 
 /// Checks that the division of the log into batches changes neither the responses nor the state.
-fn batches<D: DiskStateMachine>(subject: &Subject<'_, OnDisk<D>>, script: &Script) -> Result<(), Broken> {
+fn batches<D: DiskStateMachine>(
+    subject: &Subject<'_, OnDisk<D>>,
+    script: &Script,
+) -> Result<(), Broken> {
     let first = script.replica(subject, script.len())?;
     for entries in [1, 2, 5, script.len()] {
-        let (mut replica, who) =
-            (subject.start()?, format!("a replica with batches of up to {entries} entries"));
+        let (mut replica, who) = (
+            subject.start()?,
+            format!("a replica with batches of up to {entries} entries"),
+        );
         script.apply(DETERMINISTIC, &mut replica, 0..script.len(), entries, &who)?;
-        subject.require_same(&first, &replica, format_args!("{who} ends in another state"))?;
+        subject.require_same(
+            &first,
+            &replica,
+            format_args!("{who} ends in another state"),
+        )?;
     }
     Ok(())
 }
@@ -131,18 +165,32 @@ fn failed_transactions<D: DiskStateMachine>(
 ) -> Result<(), Broken> {
     // A version agreement begins a new transaction.
     let mut first = 0;
-    for batch in script.entries.chunk_by(|_, next| next.kind != EntryKind::Sessions) {
+    for batch in script
+        .entries
+        .chunk_by(|_, next| next.kind != EntryKind::Sessions)
+    {
         let Some(last) = batch.last() else { continue };
-        let mut damaged =
-            Entry::new(EntryKind::Commands, 1, last.proposal, last.time, vec![9, 0, 0, 0].into());
+        let mut damaged = Entry::new(
+            EntryKind::Commands,
+            1,
+            last.proposal,
+            last.time,
+            vec![9, 0, 0, 0].into(),
+        );
         (damaged.index, damaged.generation) = (last.index.next(), last.generation);
-        let (mut replica, before) = (script.replica(subject, first)?, script.replica(subject, first)?);
-        require(replica.apply_all(&[batch, &[damaged]].concat()).is_err(), ATOMIC, || {
-            "a damaged entry is applied".to_owned()
-        })?;
+        let (mut replica, before) = (
+            script.replica(subject, first)?,
+            script.replica(subject, first)?,
+        );
+        require(
+            replica.apply_all(&[batch, &[damaged]].concat()).is_err(),
+            ATOMIC,
+            || "a damaged entry is applied".to_owned(),
+        )?;
         // The failed applier has a newer version than its database, and so other timers.
-        let is_unchanged =
-            subject.attempt("the state cannot be read", || (subject.is_same)(&before, &replica))?;
+        let is_unchanged = subject.attempt("the state cannot be read", || {
+            (subject.is_same)(&before, &replica)
+        })?;
         require(is_unchanged, ATOMIC, || {
             "a batch that has failed has changed the state; apply it in 1 transaction".to_owned()
         })?;
@@ -189,17 +237,27 @@ fn crashes<D: DiskStateMachine>(
     let (mut replica, step) = (subject.start()?, script.len().div_ceil(CRASHES_MAX));
     for first in (0..script.len()).step_by(step) {
         let end = script.len().min(first + step);
-        script.apply(subject.promise, &mut replica, first..end, 1, "a second replica")?;
+        script.apply(
+            subject.promise,
+            &mut replica,
+            first..end,
+            1,
+            "a second replica",
+        )?;
         if flushes {
             subject.attempt("`flush` fails", || replica.erased().flush())?;
         }
         let recovered = databases.after_crash(subject, &replica)?;
         let kept = recovered.applied().0 as usize;
-        require(kept == end || !flushes && kept < end, subject.promise, || {
-            format!(
-                "after {end} transactions and a crash, the database has the records of transaction {kept}"
-            )
-        })?;
+        require(
+            kept == end || !flushes && kept < end,
+            subject.promise,
+            || {
+                format!(
+                    "after {end} transactions and a crash, the database has the records of transaction {kept}"
+                )
+            },
+        )?;
         let what = format!(
             "after a crash, the database has the records of transaction {kept}, but not the state of that transaction"
         );

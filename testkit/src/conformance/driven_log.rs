@@ -27,7 +27,11 @@ pub(crate) struct LogLocation<O> {
 
 impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
     pub(crate) fn new(open: O, reopens: bool, promise: &'static str) -> Self {
-        Self { open, reopens, promise }
+        Self {
+            open,
+            reopens,
+            promise,
+        }
     }
 
     /// Opens the log and attaches it.
@@ -45,15 +49,24 @@ impl<S: LogStorage, O: FnMut() -> S> LogLocation<O> {
     }
 
     /// Compares the log with the model, before and after reopening it.
-    pub(crate) fn verify(&mut self, mut log: DrivenLog<S>, model: &Model) -> Result<DrivenLog<S>, Broken> {
+    pub(crate) fn verify(
+        &mut self,
+        mut log: DrivenLog<S>,
+        model: &Model,
+    ) -> Result<DrivenLog<S>, Broken> {
         log.settle()?;
         let difference = model.difference_of_entries(&log.entries()?);
-        require(difference.is_none(), self.promise, || difference.unwrap_or_default())?;
+        require(difference.is_none(), self.promise, || {
+            difference.unwrap_or_default()
+        })?;
         let log = self.reopen(log)?;
         if self.reopens {
             let difference = model.difference(&log.summary, &log.entries()?);
             require(difference.is_none(), self.promise, || {
-                format!("after the log was reopened, {}", difference.unwrap_or_default())
+                format!(
+                    "after the log was reopened, {}",
+                    difference.unwrap_or_default()
+                )
             })?;
         }
         Ok(log)
@@ -76,8 +89,9 @@ impl<S: LogStorage> DrivenLog<S> {
     /// Attaches a log under the suites' identity.
     pub(crate) fn attach(mut log: S, promise: &'static str) -> Result<Self, Broken> {
         let attached = log.attach(&identity());
-        let recovered =
-            attached.map_err(|error| Broken::new(promise, format!("the log cannot be attached: {error}")))?;
+        let recovered = attached.map_err(|error| {
+            Broken::new(promise, format!("the log cannot be attached: {error}"))
+        })?;
         let (store, summary) = (recovered.store, recovered.outline);
         Ok(Self {
             log,
@@ -97,7 +111,8 @@ impl<S: LogStorage> DrivenLog<S> {
             self.last_synced = self.submitted;
         }
         let submitted = self.log.submit(self.submitted, batch);
-        submitted.map_err(|error| Broken::new(self.promise, format!("a batch was refused: {error}")))?;
+        submitted
+            .map_err(|error| Broken::new(self.promise, format!("a batch was refused: {error}")))?;
         Ok(self.submitted)
     }
 
@@ -118,7 +133,10 @@ impl<S: LogStorage> DrivenLog<S> {
         let report = report.and_then(|report| report.map_err(|error| error.to_string()));
         let seq = report.map_err(|what| {
             let (durable, submitted) = (self.durable.0, self.submitted.0);
-            Broken::new(self.promise, format!("durable up to {durable}, waiting for {submitted}: {what}"))
+            Broken::new(
+                self.promise,
+                format!("durable up to {durable}, waiting for {submitted}: {what}"),
+            )
         })?;
         self.record_durable(seq)?;
         Ok(seq)
@@ -175,7 +193,12 @@ impl<S: LogStorage> DrivenLog<S> {
     }
 
     /// Reads the entries in `first..end`.
-    pub(crate) fn read(&self, first: u64, end: u64, bytes_max: usize) -> Result<Vec<Entry>, Broken> {
+    pub(crate) fn read(
+        &self,
+        first: u64,
+        end: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<Entry>, Broken> {
         read(&self.reader(), first, end, bytes_max).map_err(|what| Broken::new(self.promise, what))
     }
 }
@@ -188,5 +211,6 @@ pub(crate) fn read(
     bytes_max: usize,
 ) -> Result<Vec<Entry>, String> {
     let read = wait(reader.read(Index(first)..Index(end), bytes_max));
-    read.map_err(|what| format!("a read: {what}"))?.map_err(|error| format!("a read failed: {error}"))
+    read.map_err(|what| format!("a read: {what}"))?
+        .map_err(|error| format!("a read failed: {error}"))
 }

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use consensus_api::{
-    Effects, Engine, Event, Index, LogSummary, Membership, NodeId, Outcome, ProposalId, Refusal, Role, Setup,
-    Time, Timing,
+    Effects, Engine, Event, Index, LogSummary, Membership, NodeId, Outcome, ProposalId, Refusal,
+    Role, Setup, Time, Timing,
 };
 
 use super::{Broken, require};
@@ -59,16 +59,23 @@ fn check_random_runs<E: Engine>(
     mut check: impl FnMut(&Workbench<E>) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     for seed in 0..SEEDS {
-        let (mut bench, mut random) = (Workbench::<E>::new(3, options.clone(), seed), Random::new(seed));
+        let (mut bench, mut random) = (
+            Workbench::<E>::new(3, options.clone(), seed),
+            Random::new(seed),
+        );
         for _ in 0..CHOICES {
-            let Some(choice) = bench.chance(&mut random, &bounds(crashes_max)) else { break };
+            let Some(choice) = bench.chance(&mut random, &bounds(crashes_max)) else {
+                break;
+            };
             let chosen = catch_unwind(AssertUnwindSafe(|| bench.choose(&choice)));
             let message = |panic: Box<dyn std::any::Any + Send>| {
                 let text = panic.downcast_ref::<String>().cloned();
                 text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
                     .unwrap_or_default()
             };
-            chosen.map_err(|panic| Broken::new(promise, format!("seed {seed}: {}", message(panic))))?;
+            chosen.map_err(|panic| {
+                Broken::new(promise, format!("seed {seed}: {}", message(panic)))
+            })?;
             if bench.packets().len() > bounds(0).packets_max {
                 bench.choose(&Choice::Lose(0));
             }
@@ -99,7 +106,9 @@ pub fn durable_before_send<E: Engine>(options: &E::Options) -> Result<(), Broken
                 format!("entry {index} is committed, and on {disk_count} disks")
             })?;
         }
-        let Some(leader) = bench.leader() else { return Ok(()) };
+        let Some(leader) = bench.leader() else {
+            return Ok(());
+        };
         let round = round_of(bench, leader);
         let has_round = |node: &NodeId| {
             recover::<E>(*node, bench.member(*node).disk.durable().outline(), options)
@@ -113,7 +122,11 @@ pub fn durable_before_send<E: Engine>(options: &E::Options) -> Result<(), Broken
 }
 
 fn round_of<E: Engine>(bench: &Workbench<E>, node: NodeId) -> u64 {
-    bench.member(node).engine.as_ref().map_or(0, |engine| engine.standing().generation.round)
+    bench
+        .member(node)
+        .engine
+        .as_ref()
+        .map_or(0, |engine| engine.standing().generation.round)
 }
 
 fn recover<E: Engine>(
@@ -142,7 +155,9 @@ pub fn pure<E: Engine>(options: &E::Options) -> Result<(), Broken> {
         let mut benches = [0, 1].map(|_| Workbench::<E>::new(3, options.clone(), seed));
         let mut random = Random::new(seed);
         for step in 0..CHOICES {
-            let Some(choice) = benches[0].chance(&mut random, &bounds(3)) else { break };
+            let Some(choice) = benches[0].chance(&mut random, &bounds(3)) else {
+                break;
+            };
             let mut clone = benches[0].clone();
             for bench in benches.iter_mut().chain([&mut clone]) {
                 bench.choose(&choice);
@@ -193,10 +208,17 @@ pub fn every_request_is_answered<E: Engine>(options: &E::Options) -> Result<(), 
         let proposer = await_proposer(&mut bench)?;
         bench.propose(proposer, b"late");
         check_read_index(&mut bench, proposer, seed)?;
-        let accepted =
-            bench.member(proposer).proposals.last().map(|(proposal, outcome)| (*proposal, *outcome));
-        let is_committed =
-            |proposal: ProposalId| bench.committed().values().any(|entry| entry.proposal == proposal);
+        let accepted = bench
+            .member(proposer)
+            .proposals
+            .last()
+            .map(|(proposal, outcome)| (*proposal, *outcome));
+        let is_committed = |proposal: ProposalId| {
+            bench
+                .committed()
+                .values()
+                .any(|entry| entry.proposal == proposal)
+        };
         let answered = match accepted {
             Some((proposal, Outcome::Accepted(_))) => is_committed(proposal),
             _ => false,
@@ -210,8 +232,17 @@ pub fn every_request_is_answered<E: Engine>(options: &E::Options) -> Result<(), 
 }
 
 /// Reads on `node`, and checks that the read index covers all entries that were committed when the read began.
-fn check_read_index<E: Engine>(bench: &mut Workbench<E>, node: NodeId, seed: u64) -> Result<(), Broken> {
-    let committed = bench.committed().keys().last().copied().unwrap_or(Index::ZERO);
+fn check_read_index<E: Engine>(
+    bench: &mut Workbench<E>,
+    node: NodeId,
+    seed: u64,
+) -> Result<(), Broken> {
+    let committed = bench
+        .committed()
+        .keys()
+        .last()
+        .copied()
+        .unwrap_or(Index::ZERO);
     let before = bench.member(node).reads.len();
     bench.choose(&Choice::Read(node));
     for _ in 0..40 {
@@ -221,7 +252,9 @@ fn check_read_index<E: Engine>(bench: &mut Workbench<E>, node: NodeId, seed: u64
     let responses = &bench.member(node).reads[before..];
     let seen = matches!(responses, [(_, Ok(index))] if *index >= committed);
     require(seen, EVERY_REQUEST_IS_ANSWERED, || {
-        format!("seed {seed}: a read at node {node}, with entry {committed} committed: {responses:?}")
+        format!(
+            "seed {seed}: a read at node {node}, with entry {committed} committed: {responses:?}"
+        )
     })
 }
 
@@ -237,7 +270,10 @@ fn await_proposer<E: Engine>(bench: &mut Workbench<E>) -> Result<NodeId, Broken>
             return Ok(leader);
         }
     }
-    Err(Broken::new(EVERY_REQUEST_IS_ANSWERED, "a healthy cluster has no leader after 20 s"))
+    Err(Broken::new(
+        EVERY_REQUEST_IS_ANSWERED,
+        "a healthy cluster has no leader after 20 s",
+    ))
 }
 
 /// Checks that the engine refuses exactly the operations that its capabilities exclude as unsupported.
@@ -248,23 +284,42 @@ pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     let initial_members = Membership::of_voters((1..=3).map(NodeId)).expect("a few members");
     let node = NodeId(1);
     let mut engine = recover::<E>(node, &LogSummary::default(), options).map_err(|error| {
-        Broken::new(COMPLETE, format!("the engine cannot start on an empty log: {error}"))
+        Broken::new(
+            COMPLETE,
+            format!("the engine cannot start on an empty log: {error}"),
+        )
     })?;
-    let proposal = |sequence| ProposalId { node, incarnation: consensus_api::Incarnation(1), sequence };
-    let transfer = Event::TransferLeadership { proposal: proposal(1), to: Some(NodeId(2)) };
-    let change = Event::ChangeMembership { proposal: proposal(2), membership: initial_members };
-    let is_supported = [E::CAPABILITIES.leadership_transfer, E::CAPABILITIES.membership_change];
+    let proposal = |sequence| ProposalId {
+        node,
+        incarnation: consensus_api::Incarnation(1),
+        sequence,
+    };
+    let transfer = Event::TransferLeadership {
+        proposal: proposal(1),
+        to: Some(NodeId(2)),
+    };
+    let change = Event::ChangeMembership {
+        proposal: proposal(2),
+        membership: initial_members,
+    };
+    let is_supported = [
+        E::CAPABILITIES.leadership_transfer,
+        E::CAPABILITIES.membership_change,
+    ];
     for (event, is_supported) in [transfer, change].into_iter().zip(is_supported) {
         let (event_text, mut effects) = (format!("{event:?}"), Effects::new());
         engine.step(Time(2_000_000_000), event, &mut effects);
-        let unsupported = |outcome: &Outcome| matches!(outcome, Outcome::Refused(Refusal::Unsupported(_)));
+        let unsupported =
+            |outcome: &Outcome| matches!(outcome, Outcome::Refused(Refusal::Unsupported(_)));
         let reported = effects.proposals.last().map(|(_, outcome)| *outcome);
         let answered = if is_supported {
             !reported.is_some_and(|it| unsupported(&it))
         } else {
             reported.is_some_and(|it| unsupported(&it))
         };
-        require(answered, COMPLETE, || format!("{event_text} with {:?}: {reported:?}", E::CAPABILITIES))?;
+        require(answered, COMPLETE, || {
+            format!("{event_text} with {:?}: {reported:?}", E::CAPABILITIES)
+        })?;
     }
     Ok(())
 }
@@ -276,8 +331,11 @@ pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
 pub fn checked<E: Engine>(options: &E::Options) -> Result<(), Broken> {
     let mut bench = Workbench::<E>::new(3, options.clone(), 7);
     await_proposer(&mut bench)?;
-    let engines: Vec<E> =
-        bench.nodes().iter().filter_map(|node| bench.member(*node).engine.clone()).collect();
+    let engines: Vec<E> = bench
+        .nodes()
+        .iter()
+        .filter_map(|node| bench.member(*node).engine.clone())
+        .collect();
     let engine = &engines[0];
     let cluster: Vec<&E> = engines.iter().collect();
     for (function, count) in [
@@ -285,11 +343,17 @@ pub fn checked<E: Engine>(options: &E::Options) -> Result<(), Broken> {
         ("check_step", E::check_step(engine, engine)),
         ("check_cluster", E::check_cluster(&cluster)),
     ] {
-        require(count > 0, CHECKED, || format!("`{function}` checks nothing"))?;
+        require(count > 0, CHECKED, || {
+            format!("`{function}` checks nothing")
+        })?;
     }
-    let roles =
-        engines.iter().filter(|engine| matches!(engine.standing().role, Role::Leader | Role::Peer)).count();
-    require(roles > 0, CHECKED, || "a healthy cluster has no leader".to_owned())
+    let roles = engines
+        .iter()
+        .filter(|engine| matches!(engine.standing().role, Role::Leader | Role::Peer))
+        .count();
+    require(roles > 0, CHECKED, || {
+        "a healthy cluster has no leader".to_owned()
+    })
 }
 
 // Released name.

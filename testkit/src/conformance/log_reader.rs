@@ -19,20 +19,49 @@ const BYTES_MAX: &str = "LogReader::read (bytes_max)";
 ///
 /// # Errors
 /// A description of the violation.
-pub fn bytes_max<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+pub fn bytes_max<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
     let mut model = Model::default();
     let mut open = fresh();
     let mut log = DrivenLog::attach(open(), BYTES_MAX)?;
-    let entry_sizes = [(1, 0), (2, 3_000), (3, 70_000), (4, 10), (7, 500), (8, 1 << 20), (9, 1), (12, 90)];
-    log.write(entry_sizes.map(|(index, bytes)| Op::Put(entry(index, 1, bytes))), &mut model)?;
+    let entry_sizes = [
+        (1, 0),
+        (2, 3_000),
+        (3, 70_000),
+        (4, 10),
+        (7, 500),
+        (8, 1 << 20),
+        (9, 1),
+        (12, 90),
+    ];
+    log.write(
+        entry_sizes.map(|(index, bytes)| Op::Put(entry(index, 1, bytes))),
+        &mut model,
+    )?;
     log.settle()?;
-    for (first, end) in [(0, u64::MAX), (1, 5), (3, 4), (4, 8), (5, 7), (5, 13), (9, 9), (13, 20)] {
+    for (first, end) in [
+        (0, u64::MAX),
+        (1, 5),
+        (3, 4),
+        (4, 8),
+        (5, 7),
+        (5, 13),
+        (9, 9),
+        (13, 20),
+    ] {
         for limit in [0, 1, 71, 200, 4_000, 100_000, 1 << 21, usize::MAX] {
             let found = log.read(first, end, limit)?;
-            let expected: Vec<&Entry> =
-                model.entries.range(Index(first)..Index(end)).map(|(_, entry)| entry).collect();
+            let expected: Vec<&Entry> = model
+                .entries
+                .range(Index(first)..Index(end))
+                .map(|(_, entry)| entry)
+                .collect();
             check_read(&found, &expected, limit).map_err(|what| {
-                Broken::new(BYTES_MAX, format!("a read of {first}..{end} with {limit} bytes: {what}"))
+                Broken::new(
+                    BYTES_MAX,
+                    format!("a read of {first}..{end} with {limit} bytes: {what}"),
+                )
             })?;
         }
     }
@@ -41,7 +70,10 @@ pub fn bytes_max<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) 
 
 fn check_read(found: &[Entry], expected: &[&Entry], limit: usize) -> Result<(), String> {
     let is_prefix = found.len() <= expected.len()
-        && found.iter().zip(expected).all(|(found, expected)| found == *expected);
+        && found
+            .iter()
+            .zip(expected)
+            .all(|(found, expected)| found == *expected);
     if !is_prefix {
         return Err(format!("{found:?} is not a prefix of {expected:?}"));
     }
@@ -68,7 +100,9 @@ fn check_read(found: &[Entry], expected: &[&Entry], limit: usize) -> Result<(), 
 ///
 /// # Errors
 /// A description of the violation.
-pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
     const ROUNDS: u64 = 60;
     let mut open = fresh();
     let mut log = DrivenLog::attach(open(), WHOLE_BATCHES)?;
@@ -87,8 +121,10 @@ pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() ->
             for round in 1..=ROUNDS {
                 let batch: Batch = puts(1, 4, round).collect();
                 seqs.push((log.submit(batch)?, round));
-                let known =
-                    seqs.iter().rfind(|(seq, _)| *seq <= log.durable()).map_or(0, |(_, round)| *round);
+                let known = seqs
+                    .iter()
+                    .rfind(|(seq, _)| *seq <= log.durable())
+                    .map_or(0, |(_, round)| *round);
                 let seen = round_of(&log.read(0, 100, usize::MAX)?, known);
                 seen.map_err(|what| Broken::new(WHOLE_BATCHES, what))?;
                 if round % 3 == 0 {
@@ -97,11 +133,14 @@ pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() ->
             }
             log.settle()?;
             let seen = round_of(&log.read(0, 100, usize::MAX)?, ROUNDS);
-            seen.map(drop).map_err(|what| Broken::new(WHOLE_BATCHES, what))
+            seen.map(drop)
+                .map_err(|what| Broken::new(WHOLE_BATCHES, what))
         };
         let written = write();
         ended.store(true, Ordering::Release);
-        let read: Result<(), String> = reading.join().unwrap_or_else(|_| Err("a reader panicked".to_owned()));
+        let read: Result<(), String> = reading
+            .join()
+            .unwrap_or_else(|_| Err("a reader panicked".to_owned()));
         written.and(read.map_err(|what| Broken::new(WHOLE_BATCHES, what)))
     })
 }
@@ -111,10 +150,14 @@ fn round_of(entries: &[Entry], known: u64) -> Result<u64, String> {
     let rounds: Vec<u64> = entries.iter().map(|entry| entry.generation.round).collect();
     let round = rounds.first().copied().unwrap_or(0);
     if (round > 0 && rounds.len() != 4) || rounds.iter().any(|other| *other != round) {
-        return Err(format!("a read saw part of a batch: entries 1 to 4 are of the rounds {rounds:?}"));
+        return Err(format!(
+            "a read saw part of a batch: entries 1 to 4 are of the rounds {rounds:?}"
+        ));
     }
     if round < known {
-        return Err(format!("a read saw round {round}, though round {known} was durable or seen before"));
+        return Err(format!(
+            "a read saw round {round}, though round {known} was durable or seen before"
+        ));
     }
     Ok(round)
 }

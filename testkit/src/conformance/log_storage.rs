@@ -5,7 +5,8 @@
 
 use bytes::Bytes;
 use consensus_api::{
-    Batch, ClusterName, EngineName, Identity, Incarnation, Index, LogStorage, LogSummary, NodeId, Op,
+    Batch, ClusterName, EngineName, Identity, Incarnation, Index, LogStorage, LogSummary, NodeId,
+    Op,
 };
 
 use super::driven_log::{DrivenLog, LogLocation};
@@ -64,7 +65,9 @@ fn check_while_open<O: FnMut() -> S, S: LogStorage>(
 ///
 /// # Errors
 /// A description of the violation.
-pub fn attached<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+pub fn attached<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
     let mut open = fresh();
     let mut log = DrivenLog::attach(open(), ATTACHED)?;
     require_new(&log)?;
@@ -75,40 +78,82 @@ pub fn attached<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -
     let log = DrivenLog::attach(open(), ATTACHED)?;
     let before = (log.summary.clone(), log.entries()?);
     drop(log);
-    let (own_identity, other) = (identity(), ClusterName::new("another").expect("a name of 7 bytes"));
+    let (own_identity, other) = (
+        identity(),
+        ClusterName::new("another").expect("a name of 7 bytes"),
+    );
     let foreign_identities = [
-        ("another cluster", Identity { cluster: other, ..own_identity.clone() }),
-        ("another node", Identity { node: NodeId(2), ..own_identity.clone() }),
-        ("another engine", Identity { engine: EngineName("another"), ..own_identity }),
+        (
+            "another cluster",
+            Identity {
+                cluster: other,
+                ..own_identity.clone()
+            },
+        ),
+        (
+            "another node",
+            Identity {
+                node: NodeId(2),
+                ..own_identity.clone()
+            },
+        ),
+        (
+            "another engine",
+            Identity {
+                engine: EngineName("another"),
+                ..own_identity
+            },
+        ),
     ];
     for (who, foreign) in foreign_identities {
         let refused = open().attach(&foreign).is_err();
-        require(refused, ATTACHED, || format!("the log was attached for {who}"))?;
+        require(refused, ATTACHED, || {
+            format!("the log was attached for {who}")
+        })?;
     }
     let mut log = open();
-    let recovered = log.attach(&Identity { incarnation: Incarnation(77), store, ..identity() });
+    let recovered = log.attach(&Identity {
+        incarnation: Incarnation(77),
+        store,
+        ..identity()
+    });
     let recovered = recovered.map_err(|error| {
-        Broken::new(ATTACHED, format!("the next incarnation of the same node cannot attach its log: {error}"))
+        Broken::new(
+            ATTACHED,
+            format!("the next incarnation of the same node cannot attach its log: {error}"),
+        )
     })?;
     require(recovered.store == store, ATTACHED, || {
-        format!("the store's number was {store:?} and is {:?} after it was opened again", recovered.store)
+        format!(
+            "the store's number was {store:?} and is {:?} after it was opened again",
+            recovered.store
+        )
     })?;
     drop(log);
     let log = DrivenLog::attach(open(), ATTACHED)?;
-    require((log.summary.clone(), log.entries()?) == before, ATTACHED, || {
-        "the log's contents changed when attaching under another identity was refused".to_owned()
-    })
+    require(
+        (log.summary.clone(), log.entries()?) == before,
+        ATTACHED,
+        || {
+            "the log's contents changed when attaching under another identity was refused"
+                .to_owned()
+        },
+    )
 }
 
 /// Checks guarantee 6: overlapping batches take effect in the order of submission, and are reported in that order.
 ///
 /// # Errors
 /// A description of the violation.
-pub fn ordered<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+pub fn ordered<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
     check_ordered(LogLocation::new(fresh(), true, ORDERED))
 }
 
-fn check_ordered<O: FnMut() -> S, S: LogStorage>(mut location: LogLocation<O>) -> Result<(), Broken> {
+fn check_ordered<O: FnMut() -> S, S: LogStorage>(
+    mut location: LogLocation<O>,
+) -> Result<(), Broken> {
     let mut model = Model::default();
     let mut log = location.open()?;
     for round in 1..=8 {
@@ -160,8 +205,13 @@ pub fn compacted_stays_compacted<O: FnMut() -> S, S: LogStorage>(
     check_compacted(LogLocation::new(fresh(), true, COMPACTED))
 }
 
-fn check_compacted<O: FnMut() -> S, S: LogStorage>(mut location: LogLocation<O>) -> Result<(), Broken> {
-    let compact = |upto| Op::Compact { upto: Index(upto), generation: generation(1) };
+fn check_compacted<O: FnMut() -> S, S: LogStorage>(
+    mut location: LogLocation<O>,
+) -> Result<(), Broken> {
+    let compact = |upto| Op::Compact {
+        upto: Index(upto),
+        generation: generation(1),
+    };
     let mut model = Model::default();
     let mut log = location.open()?;
     log.write(puts(1, 10, 1), &mut model)?;
@@ -203,7 +253,10 @@ pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Re
     log = location.reopen(log)?;
     let difference = model.difference(&log.summary, &log.entries()?);
     require(difference.is_none(), LAZY, || {
-        format!("after the log was closed and opened again, {}", difference.unwrap_or_default())
+        format!(
+            "after the log was closed and opened again, {}",
+            difference.unwrap_or_default()
+        )
     })
 }
 
@@ -211,10 +264,17 @@ pub fn lazy<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Re
 ///
 /// # Errors
 /// A description of the violation.
-pub fn durable<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+pub fn durable<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
     let appends = puts(1, 6, 1).chain([Op::HardState(Bytes::from_static(b"a vote"))]);
-    let ops = appends.chain(puts(7, 8, 2)).chain([Op::SnapshotMark(mark(4, 1)), Op::TruncateFrom(Index(8))]);
-    let batches: Vec<Batch> = ops.chain(puts(8, 8, 3)).map(|op| Batch::from_iter([op])).collect();
+    let ops = appends
+        .chain(puts(7, 8, 2))
+        .chain([Op::SnapshotMark(mark(4, 1)), Op::TruncateFrom(Index(8))]);
+    let batches: Vec<Batch> = ops
+        .chain(puts(8, 8, 3))
+        .map(|op| Batch::from_iter([op]))
+        .collect();
     reopen_after_each(&mut LogLocation::new(fresh(), true, DURABLE), &batches)
 }
 
@@ -234,8 +294,13 @@ pub fn atomic<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> 
 ///
 /// # Errors
 /// A description of the violation.
-pub fn any_sequence<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
-    reopen_after_each(&mut LogLocation::new(fresh(), true, DURABLE), &batches(1, 40))?;
+pub fn any_sequence<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
+    reopen_after_each(
+        &mut LogLocation::new(fresh(), true, DURABLE),
+        &batches(1, 40),
+    )?;
     let batches = batches(2, 20);
     for count in 0..=batches.len() {
         let mut location = LogLocation::new(fresh(), true, ATOMIC);
@@ -267,7 +332,10 @@ fn reopen_after_each<O: FnMut() -> S, S: LogStorage>(
 
 fn require_new<S: LogStorage>(log: &DrivenLog<S>) -> Result<(), Broken> {
     require(log.summary == LogSummary::default(), ATTACHED, || {
-        format!("a new log is not empty: {:?}; `fresh` must create a new location each time", log.summary)
+        format!(
+            "a new log is not empty: {:?}; `fresh` must create a new location each time",
+            log.summary
+        )
     })
 }
 
@@ -278,8 +346,9 @@ pub(crate) fn check_prefix_of_batches<S: LogStorage>(
     durable: usize,
 ) -> Result<usize, Broken> {
     let (summary, entries) = (&log.summary, log.entries()?);
-    let difference =
-        |count: usize| Model::of(batches[..count].iter().flat_map(Batch::ops)).difference(summary, &entries);
+    let difference = |count: usize| {
+        Model::of(batches[..count].iter().flat_map(Batch::ops)).difference(summary, &entries)
+    };
     let holds = |count: &usize| difference(*count).is_none();
     if let Some(count) = (durable..=batches.len()).find(holds) {
         return Ok(count);

@@ -85,7 +85,10 @@ pub struct Broken {
 
 impl Broken {
     pub(crate) fn new(promise: &'static str, what: impl Into<String>) -> Self {
-        Self { promise, what: what.into() }
+        Self {
+            promise,
+            what: what.into(),
+        }
     }
 }
 
@@ -103,7 +106,11 @@ pub(crate) fn require(
     promise: &'static str,
     what: impl FnOnce() -> String,
 ) -> Result<(), Broken> {
-    if holds { Ok(()) } else { Err(Broken::new(promise, what())) }
+    if holds {
+        Ok(())
+    } else {
+        Err(Broken::new(promise, what()))
+    }
 }
 
 /// Panics with a one-line message if `result` is a violation.
@@ -176,7 +183,10 @@ pub fn engine<E: Engine>(options: &E::Options) {
 ///
 /// # Panics
 /// If a guarantee is violated.
-pub fn state_machine<S: StateMachine>(make: impl Fn() -> S, commands: impl Fn() -> Vec<S::Command>) {
+pub fn state_machine<S: StateMachine>(
+    make: impl Fn() -> S,
+    commands: impl Fn() -> Vec<S::Command>,
+) {
     panic_on_violation(state_machine::all(make, commands));
 }
 

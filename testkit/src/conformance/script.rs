@@ -5,8 +5,8 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    ClusterId, Commands, Entry, EntryKind, Failure, Generation, Index, LogTime, Membership, NodeId, Payload,
-    ProposalId, StateMachine,
+    ClusterId, Commands, Entry, EntryKind, Failure, Generation, Index, LogTime, Membership, NodeId,
+    Payload, ProposalId, StateMachine,
 };
 use node::ClusterVersion;
 use node::low_level::{Applier, PointInTime, Reply};
@@ -54,8 +54,13 @@ fn next_timer<S: StateMachine>(replica: &Applier<S>) -> Result<Option<(LogTime, 
         Some(database) => database.next_timer(version)?,
         None => replica.machine().next_timer(version)?,
     };
-    let Some((due, command)) = timer else { return Ok(None) };
-    Ok(Some((due, command.map_err(|cause| Failure(format!("the command of a timer is invalid: {cause}")))?)))
+    let Some((due, command)) = timer else {
+        return Ok(None);
+    };
+    Ok(Some((
+        due,
+        command.map_err(|cause| Failure(format!("the command of a timer is invalid: {cause}")))?,
+    )))
 }
 
 impl<S: StateMachine> Subject<'_, S> {
@@ -73,8 +78,13 @@ impl<S: StateMachine> Subject<'_, S> {
     }
 
     /// Returns a replica with the state machine that `make` returns.
-    pub(super) fn start_with(&self, make: impl FnOnce() -> Result<S, Failure>) -> Result<Applier<S>, Broken> {
-        self.attempt("the state machine cannot start", || Applier::open(make()?, voters(3)))
+    pub(super) fn start_with(
+        &self,
+        make: impl FnOnce() -> Result<S, Failure>,
+    ) -> Result<Applier<S>, Broken> {
+        self.attempt("the state machine cannot start", || {
+            Applier::open(make()?, voters(3))
+        })
     }
 
     /// Fails unless 2 replicas have the same state, digest and earliest timer. `what` describes the violation.
@@ -93,17 +103,22 @@ impl<S: StateMachine> Subject<'_, S> {
             };
             let differences = [
                 (!(self.is_same)(one, other)?).then_some(""),
-                (one.machine().digest() != other.machine().digest()).then_some("; only `digest` differs"),
+                (one.machine().digest() != other.machine().digest())
+                    .then_some("; only `digest` differs"),
                 (!is_same_timer).then_some("; only `next_timer` differs"),
             ];
             Ok(differences.into_iter().flatten().next())
         })?;
-        difference.map_or(Ok(()), |detail| Err(Broken::new(self.promise, format!("{what}{detail}"))))
+        difference.map_or(Ok(()), |detail| {
+            Err(Broken::new(self.promise, format!("{what}{detail}")))
+        })
     }
 
     fn write(&self, snapshot: PointInTime<S::Snapshot>) -> Result<Vec<u8>, Broken> {
         let mut bytes = Vec::new();
-        self.attempt("a snapshot cannot be written", || Ok(snapshot.write_to(&mut bytes)?))?;
+        self.attempt("a snapshot cannot be written", || {
+            Ok(snapshot.write_to(&mut bytes)?)
+        })?;
         Ok(bytes)
     }
 }
@@ -128,16 +143,31 @@ impl Script {
         subject: &Subject<'_, S>,
         commands: Vec<S::Command>,
     ) -> Result<Self, Broken> {
-        let mut writer = Writer { subject, replica: subject.start()?, script: Self::default(), commands: 0 };
-        writer.script.first = writer.replica.erased().persisted_index().map_or(0, |index| index.0 as usize);
-        (0..writer.script.first).try_for_each(|_| writer.append(EntryKind::Noop, 0, Bytes::new()))?;
+        let mut writer = Writer {
+            subject,
+            replica: subject.start()?,
+            script: Self::default(),
+            commands: 0,
+        };
+        writer.script.first = writer
+            .replica
+            .erased()
+            .persisted_index()
+            .map_or(0, |index| index.0 as usize);
+        (0..writer.script.first)
+            .try_for_each(|_| writer.append(EntryKind::Noop, 0, Bytes::new()))?;
         writer.agree_on(0)?;
-        let supported =
-            subject.attempt("`machine_version`", || Ok(writer.replica.machine().machine_version()))?;
+        let supported = subject.attempt("`machine_version`", || {
+            Ok(writer.replica.machine().machine_version())
+        })?;
         let mut encoded = Vec::new();
         for (number, command) in commands.into_iter().enumerate() {
-            let refused =
-                |cause| Broken::new(subject.promise, format!("command {number} is refused: {cause}"));
+            let refused = |cause| {
+                Broken::new(
+                    subject.promise,
+                    format!("command {number} is refused: {cause}"),
+                )
+            };
             let needed = S::version_needed(&command);
             if needed > supported {
                 return Err(refused(format!(
@@ -146,11 +176,18 @@ impl Script {
             }
             encoded.push((
                 needed,
-                command.round_trip().and_then(Payload::into_bytes).map_err(|error| refused(error.0))?,
+                command
+                    .round_trip()
+                    .and_then(Payload::into_bytes)
+                    .map_err(|error| refused(error.0))?,
             ));
         }
         // The commands before the agreement run as in a cluster that still has members with version 0.
-        let agreed_at = encoded.iter().take(encoded.len() / 2).take_while(|(needed, _)| *needed == 0).count();
+        let agreed_at = encoded
+            .iter()
+            .take(encoded.len() / 2)
+            .take_while(|(needed, _)| *needed == 0)
+            .count();
         writer.append_commands(&encoded[..agreed_at])?;
         writer.agree_on(supported)?;
         writer.append(EntryKind::Membership, 0, voters(4).encode())?;
@@ -175,24 +212,46 @@ impl Script {
         entries: usize,
     ) -> Result<Applier<S>, Broken> {
         let mut replica = subject.start()?;
-        self.apply(subject.promise, &mut replica, 0..entries, 1, "a second replica").map(|()| replica)
+        self.apply(
+            subject.promise,
+            &mut replica,
+            0..entries,
+            1,
+            "a second replica",
+        )
+        .map(|()| replica)
     }
 
     /// Checks that a snapshot is unaffected by later entries, and that a restored replica behaves like the original.
-    pub(super) fn check_snapshots<S: StateMachine>(&self, subject: &Subject<'_, S>) -> Result<(), Broken> {
+    pub(super) fn check_snapshots<S: StateMachine>(
+        &self,
+        subject: &Subject<'_, S>,
+    ) -> Result<(), Broken> {
         let (first, end) = (self.first, self.len());
-        for taken in [first, first + (end - first) / 3, first + (end - first) * 2 / 3, end] {
+        for taken in [
+            first,
+            first + (end - first) / 3,
+            first + (end - first) * 2 / 3,
+            end,
+        ] {
             let after = format!("after {} commands", self.commands_before(taken));
             let mut original = self.replica(subject, taken)?;
             let snapshot = subject.attempt("a snapshot cannot be taken", || original.snapshot())?;
-            self.apply(subject.promise, &mut original, taken..end, 1, "a replica that has taken a snapshot")?;
+            self.apply(
+                subject.promise,
+                &mut original,
+                taken..end,
+                1,
+                "a replica that has taken a snapshot",
+            )?;
             let (mark, bytes) = (snapshot.mark.clone(), subject.write(snapshot)?);
             // A node restores a snapshot at its start, and over an older state when it lags.
             for applied in [0, first.midpoint(taken)] {
                 let mut restored = self.replica(subject, applied)?;
-                subject.attempt(format_args!("the snapshot {after} cannot be restored"), || {
-                    restored.restore(mark.clone(), &mut &bytes[..])
-                })?;
+                subject.attempt(
+                    format_args!("the snapshot {after} cannot be restored"),
+                    || restored.restore(mark.clone(), &mut &bytes[..]),
+                )?;
                 let what = format!(
                     "restored {after} over the state after {} commands",
                     self.commands_before(applied)
@@ -204,7 +263,13 @@ impl Script {
                     format_args!("{what}, the state differs: {causes}"),
                 )?;
                 let restored_replica = format!("{what}, the state machine");
-                self.apply(subject.promise, &mut restored, taken..end, 1, &restored_replica)?;
+                self.apply(
+                    subject.promise,
+                    &mut restored,
+                    taken..end,
+                    1,
+                    &restored_replica,
+                )?;
                 subject.require_same(
                     &original,
                     &restored,
@@ -227,13 +292,18 @@ impl Script {
         for first in entries.clone().step_by(batch_entries) {
             let batch = &self.entries[first..entries.end.min(first.saturating_add(batch_entries))];
             for (at, responses) in
-                (first..).zip(attempt(promise, format_args!("{who} fails"), || respond(replica, batch))?)
+                (first..).zip(attempt(promise, format_args!("{who} fails"), || {
+                    respond(replica, batch)
+                })?)
             {
                 let differs = |(one, other)| !is_same_payload::<S::Response>(one, other);
                 if let Some(offset) = self.responses[at].iter().zip(&responses).position(differs) {
                     let number = self.commands_before(at) + offset;
-                    let command =
-                        if number < self.command_counts[at] { "command" } else { "the timer before command" };
+                    let command = if number < self.command_counts[at] {
+                        "command"
+                    } else {
+                        "the timer before command"
+                    };
                     return Err(Broken::new(
                         promise,
                         format!("{who} gives another response to {command} {number}"),
@@ -246,7 +316,10 @@ impl Script {
 }
 
 /// Applies `entries`, and returns the encoded responses for each entry.
-fn respond<S: StateMachine>(replica: &mut Applier<S>, entries: &[Entry]) -> Result<Vec<Vec<Bytes>>, Failure> {
+fn respond<S: StateMachine>(
+    replica: &mut Applier<S>,
+    entries: &[Entry],
+) -> Result<Vec<Vec<Bytes>>, Failure> {
     let encoded = |reply: Reply<S::Response>| match reply {
         Reply::Answer(response) => encode(&response)
             .and_then(|bytes| response.round_trip().map(|_| bytes))
@@ -279,16 +352,25 @@ impl<S: StateMachine> Writer<'_, S> {
         self.append_at(self.time(), kind, count, body)
     }
 
-    fn append_at(&mut self, time: LogTime, kind: EntryKind, count: usize, body: Bytes) -> Result<(), Broken> {
+    fn append_at(
+        &mut self,
+        time: LogTime,
+        kind: EntryKind,
+        count: usize,
+        body: Bytes,
+    ) -> Result<(), Broken> {
         let mut entry = Entry::new(kind, count as u32, ProposalId::default(), time, body);
-        (entry.index, entry.generation) =
-            (Index(self.script.len() as u64 + 1), Generation::new(1, NodeId(1)));
+        (entry.index, entry.generation) = (
+            Index(self.script.len() as u64 + 1),
+            Generation::new(1, NodeId(1)),
+        );
         let what = format!(
             "the entry that follows {} commands fails",
             self.script.commands_before(self.script.len())
         );
-        let responses =
-            self.subject.attempt(what, || respond(&mut self.replica, std::slice::from_ref(&entry)))?;
+        let responses = self.subject.attempt(what, || {
+            respond(&mut self.replica, std::slice::from_ref(&entry))
+        })?;
         self.script.entries.push(entry);
         self.script.responses.extend(responses);
         self.script.command_counts.push(self.commands);
@@ -305,9 +387,15 @@ impl<S: StateMachine> Writer<'_, S> {
 
     fn append_entry_of(&mut self, time: LogTime, commands: &[&Bytes]) -> Result<(), Broken> {
         let mut body = BytesMut::new();
-        let pushed = commands.iter().try_for_each(|command| Commands::push(&mut body, command));
-        pushed
-            .map_err(|error| Broken::new(self.subject.promise, format!("a command is refused: {error}")))?;
+        let pushed = commands
+            .iter()
+            .try_for_each(|command| Commands::push(&mut body, command));
+        pushed.map_err(|error| {
+            Broken::new(
+                self.subject.promise,
+                format!("a command is refused: {error}"),
+            )
+        })?;
         self.append_at(time, EntryKind::Commands, commands.len(), body.freeze())
     }
 
@@ -317,7 +405,10 @@ impl<S: StateMachine> Writer<'_, S> {
         while !commands.is_empty() {
             let (entry, rest) = commands.split_at(commands.len().min(sizes.next().unwrap_or(1)));
             (self.commands, commands) = (self.commands + entry.len(), rest);
-            self.append_entry_of(self.time(), &entry.iter().map(|(_, command)| command).collect::<Vec<_>>())?;
+            self.append_entry_of(
+                self.time(),
+                &entry.iter().map(|(_, command)| command).collect::<Vec<_>>(),
+            )?;
             if let Some((_, command)) = self.next_timer()?.filter(|(due, _)| *due <= self.time()) {
                 self.append_entry_of(self.time(), &[&command])?;
             }
@@ -326,14 +417,17 @@ impl<S: StateMachine> Writer<'_, S> {
     }
 
     fn next_timer(&self) -> Result<Option<(LogTime, Bytes)>, Broken> {
-        self.subject.attempt("`next_timer` fails", || next_timer(&self.replica))
+        self.subject
+            .attempt("`next_timer` fails", || next_timer(&self.replica))
     }
 
     /// Advances log time from timer to timer. Periodic timers never run out, so the number of timers is limited.
     fn fire_last_timers(&mut self) -> Result<(), Broken> {
         let first = self.next_timer()?;
         for _ in 0..LAST_TIMERS {
-            let Some((due, command)) = self.next_timer()? else { return Ok(()) };
+            let Some((due, command)) = self.next_timer()? else {
+                return Ok(());
+            };
             self.append_entry_of(self.time().max(due), &[&command])?;
         }
         require(self.next_timer()? != first, self.subject.promise, || {

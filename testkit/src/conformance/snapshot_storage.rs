@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 use consensus_api::{
-    IncomingSnapshot, LogStorage, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage, SnapshotWriter,
-    StorageError, StoreId,
+    IncomingSnapshot, LogStorage, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotReader, SnapshotStorage,
+    SnapshotWriter, StorageError, StoreId,
 };
 
 use super::waiting::wait;
@@ -63,10 +63,18 @@ type Writer = Box<dyn SnapshotWriter>;
 impl<S: LogStorage> Snapshots<S> {
     fn open(mut log: S, promise: &'static str) -> Result<Self, Broken> {
         let attached = log.attach(&identity());
-        attached.map_err(|error| Broken::new(promise, format!("the log cannot be attached: {error}")))?;
+        attached.map_err(|error| {
+            Broken::new(promise, format!("the log cannot be attached: {error}"))
+        })?;
         let storage = log.snapshots();
-        require(storage.is_available(), promise, || "this log keeps no snapshots at all".to_owned())?;
-        Ok(Self { promise, storage, _log: log })
+        require(storage.is_available(), promise, || {
+            "this log keeps no snapshots at all".to_owned()
+        })?;
+        Ok(Self {
+            promise,
+            storage,
+            _log: log,
+        })
     }
 
     /// Converts an error or a timeout of the call named `what` into a violation.
@@ -86,9 +94,18 @@ impl<S: LogStorage> Snapshots<S> {
     }
 
     /// Receives a snapshot from the disk `store`: writes `bytes` up to `upto`, starting at the offset at which the storage resumes.
-    fn receive(&self, index: u64, store: u128, bytes: &Bytes, upto: usize) -> Result<Writer, Broken> {
-        let incoming =
-            IncomingSnapshot { mark: mark(index, 1), store: StoreId(store), len: bytes.len() as u64 };
+    fn receive(
+        &self,
+        index: u64,
+        store: u128,
+        bytes: &Bytes,
+        upto: usize,
+    ) -> Result<Writer, Broken> {
+        let incoming = IncomingSnapshot {
+            mark: mark(index, 1),
+            store: StoreId(store),
+            len: bytes.len() as u64,
+        };
         let writer = self.check_result("receive", wait(self.storage.receive(&incoming)))?;
         self.append(writer, bytes, upto)
     }
@@ -100,7 +117,10 @@ impl<S: LogStorage> Snapshots<S> {
             let end = upto.min(at + SNAPSHOT_CHUNK_BYTES_MAX);
             self.check_result("append", wait(writer.append(bytes.slice(at..end))))?;
             require(writer.len() == end as u64, self.promise, || {
-                format!("{end} bytes were appended, and the writer says {}", writer.len())
+                format!(
+                    "{end} bytes were appended, and the writer says {}",
+                    writer.len()
+                )
             })?;
         }
         Ok(writer)
@@ -136,9 +156,16 @@ impl<S: LogStorage> Snapshots<S> {
                 return Ok(bytes);
             }
             bytes.extend_from_slice(&part);
-            require(from + bytes.len() as u64 <= reader.len(), self.promise, || {
-                format!("the reader returned more than its length of {} bytes", reader.len())
-            })?;
+            require(
+                from + bytes.len() as u64 <= reader.len(),
+                self.promise,
+                || {
+                    format!(
+                        "the reader returned more than its length of {} bytes",
+                        reader.len()
+                    )
+                },
+            )?;
         }
     }
 
@@ -152,34 +179,48 @@ impl<S: LogStorage> Snapshots<S> {
             )
         })?;
         let same = self.read(&*reader, 0, SNAPSHOT_CHUNK_BYTES_MAX)? == *bytes;
-        require(same && reader.len() == bytes.len() as u64, self.promise, || {
-            format!("{when}, the snapshot of entry {index} has other bytes than were written")
-        })
+        require(
+            same && reader.len() == bytes.len() as u64,
+            self.promise,
+            || format!("{when}, the snapshot of entry {index} has other bytes than were written"),
+        )
     }
 
     /// Checks that there is no snapshot.
     fn expect_none(&self, when: &str) -> Result<(), Broken> {
         let latest = self.latest()?.map(|reader| reader.mark().index);
-        require(latest.is_none(), self.promise, || format!("{when}, there is a snapshot: {latest:?}"))
+        require(latest.is_none(), self.promise, || {
+            format!("{when}, there is a snapshot: {latest:?}")
+        })
     }
 }
 
 /// Returns `len` bytes that depend on `seed`.
 fn contents(seed: u64, len: usize) -> Bytes {
-    (0..len as u64).map(|at| (at.wrapping_mul(31) ^ (at >> 8) ^ seed) as u8).collect()
+    (0..len as u64)
+        .map(|at| (at.wrapping_mul(31) ^ (at >> 8) ^ seed) as u8)
+        .collect()
 }
 
 /// Checks guarantee 1: an unfinished snapshot is invisible and leaves the previous snapshot intact, also after a crash.
 ///
 /// # Errors
 /// A description of the violation.
-pub fn all_or_nothing<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+pub fn all_or_nothing<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
     check_all_or_nothing(fresh(), true)
 }
 
-fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -> Result<(), Broken> {
-    let (first, second, large) =
-        (contents(1, 5_000), contents(2, 70_000), contents(3, 3 * SNAPSHOT_CHUNK_BYTES_MAX / 2));
+fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(
+    mut open: O,
+    reopens: bool,
+) -> Result<(), Broken> {
+    let (first, second, large) = (
+        contents(1, 5_000),
+        contents(2, 70_000),
+        contents(3, 3 * SNAPSHOT_CHUNK_BYTES_MAX / 2),
+    );
     let mut snapshots = Snapshots::open(open(), ALL_OR_NOTHING)?;
     snapshots.expect_none("on a new storage")?;
     let writer = snapshots.begin(5, &first)?;
@@ -197,7 +238,11 @@ fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bo
         std::mem::forget(snapshots.begin(8, &second)?);
         drop(snapshots);
         snapshots = Snapshots::open(open(), ALL_OR_NOTHING)?;
-        snapshots.expect("after reopening with a newer snapshot unfinished", 5, &first)?;
+        snapshots.expect(
+            "after reopening with a newer snapshot unfinished",
+            5,
+            &first,
+        )?;
     }
     snapshots.store(8, &large)?;
     snapshots.expect("after `finish`", 8, &large)?;
@@ -213,16 +258,28 @@ fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bo
 ///
 /// # Errors
 /// A description of the violation.
-pub fn newest_wins<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+pub fn newest_wins<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
     check_newest_wins(fresh(), true)
 }
 
-fn check_newest_wins<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -> Result<(), Broken> {
+fn check_newest_wins<O: FnMut() -> S, S: LogStorage>(
+    mut open: O,
+    reopens: bool,
+) -> Result<(), Broken> {
     let mut snapshots = Snapshots::open(open(), NEWEST_WINS)?;
     snapshots.store(10, &contents(10, 300))?;
     snapshots.store(7, &contents(7, 200))?;
-    snapshots.expect("after snapshots at index 10 and then at index 7", 10, &contents(10, 300))?;
-    let (older, newer) = (snapshots.begin(20, &contents(20, 100))?, snapshots.begin(30, &contents(30, 0))?);
+    snapshots.expect(
+        "after snapshots at index 10 and then at index 7",
+        10,
+        &contents(10, 300),
+    )?;
+    let (older, newer) = (
+        snapshots.begin(20, &contents(20, 100))?,
+        snapshots.begin(30, &contents(30, 0))?,
+    );
     snapshots.finish(newer)?;
     snapshots.finish(older)?;
     snapshots.expect("after 30 was finished before 20", 30, &contents(30, 0))?;
@@ -239,11 +296,16 @@ fn check_newest_wins<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool)
 ///
 /// # Errors
 /// A description of the violation.
-pub fn resumable<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+pub fn resumable<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
     check_resumable(fresh(), true)
 }
 
-fn check_resumable<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -> Result<(), Broken> {
+fn check_resumable<O: FnMut() -> S, S: LogStorage>(
+    mut open: O,
+    reopens: bool,
+) -> Result<(), Broken> {
     let large = 5 * SNAPSHOT_CHUNK_BYTES_MAX / 2;
     let (first, other) = (contents(1, large), contents(2, large));
     let mut snapshots = Snapshots::open(open(), RESUMABLE)?;
@@ -262,7 +324,11 @@ fn check_resumable<O: FnMut() -> S, S: LogStorage>(mut open: O, reopens: bool) -
         snapshots = Snapshots::open(open(), RESUMABLE)?;
     }
     snapshots.finish(snapshots.receive(8, 9, &other, large)?)?;
-    snapshots.expect("after a snapshot with the same mark was received from another disk", 8, &other)
+    snapshots.expect(
+        "after a snapshot with the same mark was received from another disk",
+        8,
+        &other,
+    )
 }
 
 /// Checks guarantee 4: an open snapshot can be read to its end, even if newer snapshots are finished meanwhile.
@@ -282,26 +348,47 @@ pub fn a_reader_stays_whole<O: FnMut() -> S, S: LogStorage>(
         snapshots.store(index, &contents(index, 50_000))?;
     }
     let rest = snapshots.read(&*reader, begun.len() as u64, 4_096)?;
-    require([&begun[..], &rest[..]].concat() == old && reader.mark().index.0 == 5, STABLE_READERS, || {
-        "a reader of the older snapshot read other bytes once newer ones were finished".to_owned()
-    })?;
-    snapshots.expect("with a reader of an older snapshot open", 12, &contents(12, 50_000))
+    require(
+        [&begun[..], &rest[..]].concat() == old && reader.mark().index.0 == 5,
+        STABLE_READERS,
+        || {
+            "a reader of the older snapshot read other bytes once newer ones were finished"
+                .to_owned()
+        },
+    )?;
+    snapshots.expect(
+        "with a reader of an older snapshot open",
+        12,
+        &contents(12, 50_000),
+    )
 }
 
 /// Checks that a read returns at most the requested bytes, at least 1 byte before the end, and no bytes at the end.
 ///
 /// # Errors
 /// A description of the violation.
-pub fn read_at<O: FnMut() -> S, S: LogStorage>(fresh: &mut impl FnMut() -> O) -> Result<(), Broken> {
+pub fn read_at<O: FnMut() -> S, S: LogStorage>(
+    fresh: &mut impl FnMut() -> O,
+) -> Result<(), Broken> {
     let mut open = fresh();
     let snapshots = Snapshots::open(open(), READ_AT)?;
     let bytes = contents(9, 10_007);
     snapshots.store(3, &bytes)?;
     let reader = snapshots.newest()?;
     require(reader.len() == 10_007, READ_AT, || {
-        format!("10007 bytes were written, but the reader's length is {}", reader.len())
+        format!(
+            "10007 bytes were written, but the reader's length is {}",
+            reader.len()
+        )
     })?;
-    for (from, step) in [(0, 1_000), (0, 20_000), (4_095, 700), (9_999, 1), (10_006, 5), (10_007, 5)] {
+    for (from, step) in [
+        (0, 1_000),
+        (0, 20_000),
+        (4_095, 700),
+        (9_999, 1),
+        (10_006, 5),
+        (10_007, 5),
+    ] {
         let read = snapshots.read(&*reader, from, step)?;
         require(read == bytes[from as usize..], READ_AT, || {
             format!(

@@ -40,7 +40,11 @@ fn with_script<S: StateMachine>(
     check: impl FnOnce(&Subject<'_, S>, &Script) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     let is_same = |one: &Applier<S>, other: &Applier<S>| has_same_state(make, one, other);
-    let subject = Subject { promise, make: &|| Ok(make()), is_same: &is_same };
+    let subject = Subject {
+        promise,
+        make: &|| Ok(make()),
+        is_same: &is_same,
+    };
     check(&subject, &Script::record(&subject, commands)?)
 }
 
@@ -53,15 +57,25 @@ fn has_same_state<S: StateMachine>(
     let version = one.cluster_version().machine;
     let canonical = |machine: &S| {
         let mut bytes = Vec::new();
-        machine.snapshot_at(version).write_canonical(&mut bytes).map(|()| Bytes::from(bytes))
+        machine
+            .snapshot_at(version)
+            .write_canonical(&mut bytes)
+            .map(|()| Bytes::from(bytes))
     };
     let encode_again = || {
         let (mut copy, mut bytes) = (make(), Vec::new());
-        one.machine().snapshot_at(version).write_to(&mut bytes).ok()?;
+        one.machine()
+            .snapshot_at(version)
+            .write_to(&mut bytes)
+            .ok()?;
         copy.restore_at(version, &mut &bytes[..]).ok()?;
         canonical(&copy).ok()
     };
-    Ok(is_same(&canonical(one.machine())?, &canonical(other.machine())?, encode_again))
+    Ok(is_same(
+        &canonical(one.machine())?,
+        &canonical(other.machine())?,
+        encode_again,
+    ))
 }
 
 /// Checks that replicas return the same responses to the same commands, and end in the same state. One replica runs on another thread, and
@@ -74,11 +88,20 @@ pub fn deterministic<S: StateMachine>(
     commands: &impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
     with_script(DETERMINISTIC, make, commands(), |subject, script| {
-        let (one, other) = (script.replica(subject, script.len())?, script.replica(subject, script.len())?);
+        let (one, other) = (
+            script.replica(subject, script.len())?,
+            script.replica(subject, script.len())?,
+        );
         subject.require_same(&one, &other, "the same commands lead to two states")?;
-        let into_second = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().subsec_millis();
+        let into_second = SystemTime::UNIX_EPOCH
+            .elapsed()
+            .unwrap_or_default()
+            .subsec_millis();
         thread::sleep(Duration::from_millis(1001 - u64::from(into_second)));
-        let (mut later, who) = (subject.start()?, "a replica that runs later and on another thread");
+        let (mut later, who) = (
+            subject.start()?,
+            "a replica that runs later and on another thread",
+        );
         let runtime = tokio::runtime::Handle::try_current().ok();
         let apply = || {
             let _guard = runtime.as_ref().map(tokio::runtime::Handle::enter);
@@ -109,5 +132,7 @@ pub fn restorable<S: StateMachine>(
     make: &impl Fn() -> S,
     commands: &impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
-    with_script(RESTORABLE, make, commands(), |subject, script| script.check_snapshots(subject))
+    with_script(RESTORABLE, make, commands(), |subject, script| {
+        script.check_snapshots(subject)
+    })
 }

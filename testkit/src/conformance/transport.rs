@@ -51,23 +51,47 @@ fn cluster() -> [Identity; 3] {
 ///
 /// # Errors
 /// A description of the violation.
-pub async fn nothing_invented<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
+pub async fn nothing_invented<T: Transport>(
+    make: &mut impl AsyncFnMut() -> [T; 3],
+) -> Result<(), Broken> {
     let mut trio = Trio::attach(make().await, &cluster(), INTEGRITY)?;
     for (from, to) in [(1, 2), (2, 1), (3, 2), (1, 3)] {
         trio.link(from, to).await?;
     }
     let large = trio.frame_bytes_max(1).min(4 << 20);
     let part = |len: usize| -> Bytes { (0..len).map(|at| (at ^ (at >> 8) ^ len) as u8).collect() };
-    let sizes =
-        [(0, 0), (0, 1), (1, 0), (7, 9), (300, 0), (0, 70_000), (33, large - 33), (large / 2, large / 2)];
+    let sizes = [
+        (0, 0),
+        (0, 1),
+        (1, 0),
+        (7, 9),
+        (300, 0),
+        (0, 70_000),
+        (33, large - 33),
+        (large / 2, large / 2),
+    ];
     for (at, (head, body)) in sizes.into_iter().enumerate() {
         let lane = [Lane::Control, Lane::Data, Lane::Bulk][at % 3];
-        trio.deliver(1, 2, lane, Frame { head: part(head), body: part(body) }).await?;
+        trio.deliver(
+            1,
+            2,
+            lane,
+            Frame {
+                head: part(head),
+                body: part(body),
+            },
+        )
+        .await?;
     }
     // Now in several directions at once.
     for (from, to) in [(2, 1), (3, 2), (1, 3), (1, 2)] {
         for lane in [Lane::Bulk, Lane::Data, Lane::Control] {
-            trio.must_send(from, to, lane, frame(&format!("{from} to {to}"), &format!("{lane:?}")))?;
+            trio.must_send(
+                from,
+                to,
+                lane,
+                frame(&format!("{from} to {to}"), &format!("{lane:?}")),
+            )?;
         }
     }
     trio.until(QUIET_PERIOD, |_| false).await.map(drop)
@@ -77,26 +101,37 @@ pub async fn nothing_invented<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 
 ///
 /// # Errors
 /// A description of the violation.
-pub async fn order_within_a_lane<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
+pub async fn order_within_a_lane<T: Transport>(
+    make: &mut impl AsyncFnMut() -> [T; 3],
+) -> Result<(), Broken> {
     const COUNT: usize = 300;
     let mut trio = Trio::attach(make().await, &cluster(), ORDER)?;
     for lane in [Lane::Control, Lane::Data, Lane::Bulk] {
         trio.link(1, 2).await?;
-        trio.deliver(1, 2, lane, frame(&format!("{lane:?}"), "first")).await?;
+        trio.deliver(1, 2, lane, frame(&format!("{lane:?}"), "first"))
+            .await?;
         let name = format!("{lane:?} in order");
         let unreachable = trio.unreachable(1);
         for number in 0..COUNT {
             trio.must_send(1, 2, lane, frame(&name, &number.to_string()))?;
         }
         let numbers = |trio: &Trio<T>| -> Vec<usize> {
-            let matching = trio.arrived(1, 2).filter(|frame| frame.head == name.as_bytes());
-            matching.filter_map(|frame| std::str::from_utf8(&frame.body).ok()?.parse().ok()).collect()
+            let matching = trio
+                .arrived(1, 2)
+                .filter(|frame| frame.head == name.as_bytes());
+            matching
+                .filter_map(|frame| std::str::from_utf8(&frame.body).ok()?.parse().ok())
+                .collect()
         };
-        let complete = trio.until(TIMEOUT, |trio| numbers(trio).len() >= COUNT).await?;
+        let complete = trio
+            .until(TIMEOUT, |trio| numbers(trio).len() >= COUNT)
+            .await?;
         let numbers = numbers(&trio);
         let reordered = numbers.windows(2).find(|pair| pair[0] >= pair[1]);
         require(reordered.is_none(), ORDER, || {
-            format!("in the lane {lane:?}, a frame came behind a later one: {reordered:?} by their numbers")
+            format!(
+                "in the lane {lane:?}, a frame came behind a later one: {reordered:?} by their numbers"
+            )
         })?;
         require(complete || trio.unreachable(1) > unreachable, ORDER, || {
             format!(
@@ -114,9 +149,11 @@ pub async fn order_within_a_lane<T: Transport>(make: &mut impl AsyncFnMut() -> [
 /// A description of the violation.
 pub async fn lanes<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
     const COUNT: usize = 32;
-    for (urgent, other) in
-        [(Lane::Control, Lane::Data), (Lane::Control, Lane::Bulk), (Lane::Data, Lane::Bulk)]
-    {
+    for (urgent, other) in [
+        (Lane::Control, Lane::Data),
+        (Lane::Control, Lane::Bulk),
+        (Lane::Data, Lane::Bulk),
+    ] {
         let mut trio = Trio::attach(make().await, &cluster(), LANES)?;
         trio.link(1, 2).await?;
         let bytes = trio.frame_bytes_max(1).saturating_sub(64).min(LARGE / 2);
@@ -124,20 +161,37 @@ pub async fn lanes<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Resu
         let mut waiting = 0;
         while waiting < COUNT
             && trio
-                .send(1, 2, other, Frame { head: Bytes::from(vec![waiting as u8]), body: body.clone() })
+                .send(
+                    1,
+                    2,
+                    other,
+                    Frame {
+                        head: Bytes::from(vec![waiting as u8]),
+                        body: body.clone(),
+                    },
+                )
                 .is_ok()
         {
             waiting += 1;
         }
         let first = frame("urgent", "");
         trio.must_send(1, 2, urgent, first.clone())?;
-        let has_arrived = trio.until(TIMEOUT, |trio| trio.arrived(1, 2).any(|frame| *frame == first)).await?;
+        let has_arrived = trio
+            .until(TIMEOUT, |trio| {
+                trio.arrived(1, 2).any(|frame| *frame == first)
+            })
+            .await?;
         require(has_arrived, LANES, || {
             format!("a frame in the lane {urgent:?} did not arrive with {other:?} filled")
         })?;
-        let before = trio.arrived(1, 2).filter(|frame| frame.body == body).count();
+        let before = trio
+            .arrived(1, 2)
+            .filter(|frame| frame.body == body)
+            .count();
         require(waiting < 2 || before < waiting, LANES, || {
-            format!("a frame in the lane {urgent:?} came behind all {waiting} frames in the lane {other:?}")
+            format!(
+                "a frame in the lane {urgent:?} came behind all {waiting} frames in the lane {other:?}"
+            )
         })?;
     }
     Ok(())
@@ -147,7 +201,9 @@ pub async fn lanes<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Resu
 ///
 /// # Errors
 /// A description of the violation.
-pub async fn unknown_peer<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Result<(), Broken> {
+pub async fn unknown_peer<T: Transport>(
+    make: &mut impl AsyncFnMut() -> [T; 3],
+) -> Result<(), Broken> {
     let mut trio = Trio::attach(make().await, &cluster(), UNKNOWN_PEER)?;
     trio.link(1, 2).await?;
     let result = trio.send(1, 99, Lane::Control, frame("to nobody", ""));
@@ -170,17 +226,27 @@ pub async fn bounded<T: Transport>(make: &mut impl AsyncFnMut() -> [T; 3]) -> Re
                 1,
                 2,
                 lane,
-                Frame { head: Bytes::new(), body: Bytes::from(vec![0; frame_bytes_max + 1]) },
+                Frame {
+                    head: Bytes::new(),
+                    body: Bytes::from(vec![0; frame_bytes_max + 1]),
+                },
             );
             // The transport may accept the frame, because other members may have a higher limit.
-            require(matches!(result, Ok(()) | Err(SendError::TooLarge)), BOUNDED, || {
-                format!(
-                    "a frame of {} bytes, with a limit of {frame_bytes_max}, made `send` return {result:?}",
-                    frame_bytes_max + 1
-                )
-            })?;
+            require(
+                matches!(result, Ok(()) | Err(SendError::TooLarge)),
+                BOUNDED,
+                || {
+                    format!(
+                        "a frame of {} bytes, with a limit of {frame_bytes_max}, made `send` return {result:?}",
+                        frame_bytes_max + 1
+                    )
+                },
+            )?;
         }
-        let fill = Frame { head: Bytes::new(), body: Bytes::from(vec![1; frame_bytes_max.min(LARGE)]) };
+        let fill = Frame {
+            head: Bytes::new(),
+            body: Bytes::from(vec![1; frame_bytes_max.min(LARGE)]),
+        };
         let mut accepted_bytes = 0;
         let full = loop {
             match trio.send(1, 2, lane, fill.clone()) {
@@ -224,7 +290,8 @@ pub async fn refusals_are_reported<T: Transport>(
 ) -> Result<(), Broken> {
     let mut trio = Trio::attach(make().await, &foreign_identities(), FOREIGN_PEERS)?;
     let are_reported = |trio: &Trio<T>| {
-        let is_reported = |a: u64, b: u64| !trio.refused(a).is_empty() || !trio.refused(b).is_empty();
+        let is_reported =
+            |a: u64, b: u64| !trio.refused(a).is_empty() || !trio.refused(b).is_empty();
         is_reported(1, 2) && is_reported(1, 3)
     };
     for _ in 0..TIMEOUT.as_millis() / QUIET_PERIOD.as_millis() {
@@ -234,17 +301,32 @@ pub async fn refusals_are_reported<T: Transport>(
         }
     }
     require(are_reported(&trio), FOREIGN_PEERS, || {
-        "foreign peers were rejected, but no `TransportEvent::Refused` reported the rejection".to_owned()
+        "foreign peers were rejected, but no `TransportEvent::Refused` reported the rejection"
+            .to_owned()
     })?;
-    let has_empty_reason = (1..=3).flat_map(|node| trio.refused(node)).any(|reason| reason.trim().is_empty());
-    require(!has_empty_reason, FOREIGN_PEERS, || "a refusal gives no reason".to_owned())
+    let has_empty_reason = (1..=3)
+        .flat_map(|node| trio.refused(node))
+        .any(|reason| reason.trim().is_empty());
+    require(!has_empty_reason, FOREIGN_PEERS, || {
+        "a refusal gives no reason".to_owned()
+    })
 }
 
 /// Returns 3 identities, each pair of which differs in cluster or engine.
 fn foreign_identities() -> [Identity; 3] {
     let [one, two, three] = cluster();
     let other = ClusterName::new("another").expect("a name of 7 bytes");
-    [one, Identity { cluster: other, ..two }, Identity { engine: EngineName("another"), ..three }]
+    [
+        one,
+        Identity {
+            cluster: other,
+            ..two
+        },
+        Identity {
+            engine: EngineName("another"),
+            ..three
+        },
+    ]
 }
 
 /// Sends frames between all nodes, and checks that no frame arrives.
@@ -255,7 +337,11 @@ async fn send_between_all<T: Transport>(trio: &mut Trio<T>) -> Result<(), Broken
             let _ = trio.send(from, to, lane, frame("from a foreign peer", ""));
         }
     }
-    let arrived = trio.until(QUIET_PERIOD, |trio| (1..=3).any(|node| trio.arrivals(node) > 0)).await?;
+    let arrived = trio
+        .until(QUIET_PERIOD, |trio| {
+            (1..=3).any(|node| trio.arrivals(node) > 0)
+        })
+        .await?;
     require(!arrived, FOREIGN_PEERS, || {
         let node = (1..=3).find(|node| trio.arrivals(*node) > 0).map(NodeId);
         format!("a frame of another cluster or engine arrived at {node:?}")

@@ -20,7 +20,10 @@ const INTEGRITY: &str = "Transport promise 1 (Integrity)";
 
 /// Returns a frame with a short head and a short body.
 pub(crate) fn frame(head: &str, body: &str) -> Frame {
-    Frame { head: Bytes::copy_from_slice(head.as_bytes()), body: Bytes::copy_from_slice(body.as_bytes()) }
+    Frame {
+        head: Bytes::copy_from_slice(head.as_bytes()),
+        body: Bytes::copy_from_slice(body.as_bytes()),
+    }
 }
 
 /// One node's transport, and the events that it has reported.
@@ -48,15 +51,31 @@ impl<T: Transport> Trio<T> {
         identities: &[Identity; 3],
         promise: &'static str,
     ) -> Result<Self, Broken> {
-        let mut ends =
-            ends.map(|transport| End { transport, arrived: Vec::new(), refused: Vec::new(), unreachable: 0 });
+        let mut ends = ends.map(|transport| End {
+            transport,
+            arrived: Vec::new(),
+            refused: Vec::new(),
+            unreachable: 0,
+        });
         for (end, identity) in ends.iter_mut().zip(identities) {
             let attached = end.transport.attach(identity);
             attached.map_err(|error| {
-                Broken::new(promise, format!("node {} cannot attach its transport: {error}", identity.node))
+                Broken::new(
+                    promise,
+                    format!(
+                        "node {} cannot attach its transport: {error}",
+                        identity.node
+                    ),
+                )
             })?;
         }
-        Ok(Self { ends, sent: Vec::new(), probes: 0, ticker: Ticker::new(), promise })
+        Ok(Self {
+            ends,
+            sent: Vec::new(),
+            probes: 0,
+            ticker: Ticker::new(),
+            promise,
+        })
     }
 
     fn end(&self, node: u64) -> &End<T> {
@@ -69,8 +88,16 @@ impl<T: Transport> Trio<T> {
     }
 
     /// Sends a frame, and records it if the transport accepts it.
-    pub(crate) fn send(&mut self, from: u64, to: u64, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let result = self.ends[from as usize - 1].transport.send(NodeId(to), lane, frame.clone());
+    pub(crate) fn send(
+        &mut self,
+        from: u64,
+        to: u64,
+        lane: Lane,
+        frame: Frame,
+    ) -> Result<(), SendError> {
+        let result = self.ends[from as usize - 1]
+            .transport
+            .send(NodeId(to), lane, frame.clone());
         if result.is_ok() && !self.sent.contains(&(from, to, frame.clone())) {
             self.sent.push((from, to, frame));
         }
@@ -79,7 +106,13 @@ impl<T: Transport> Trio<T> {
 
     /// Sends a frame that the transport has no reason to reject. `Unreachable` is tolerated: the link may have broken, and the frame is then
     /// lost like a frame in flight.
-    pub(crate) fn must_send(&mut self, from: u64, to: u64, lane: Lane, frame: Frame) -> Result<(), Broken> {
+    pub(crate) fn must_send(
+        &mut self,
+        from: u64,
+        to: u64,
+        lane: Lane,
+        frame: Frame,
+    ) -> Result<(), Broken> {
         let bytes = frame.len();
         match self.send(from, to, lane, frame) {
             Ok(()) | Err(SendError::Unreachable) => Ok(()),
@@ -92,7 +125,11 @@ impl<T: Transport> Trio<T> {
 
     /// Returns the frames that `to` has received from `from`.
     pub(crate) fn arrived(&self, from: u64, to: u64) -> impl Iterator<Item = &Frame> {
-        self.end(to).arrived.iter().filter(move |(sender, _)| sender.0 == from).map(|(_, frame)| frame)
+        self.end(to)
+            .arrived
+            .iter()
+            .filter(move |(sender, _)| sender.0 == from)
+            .map(|(_, frame)| frame)
     }
 
     /// Returns the number of frames that `to` has received.
@@ -147,7 +184,10 @@ impl<T: Transport> Trio<T> {
         let to = at as u64 + 1;
         match arrival {
             TransportEvent::Frame { from, frame } => {
-                let known = self.sent.iter().any(|sent| sent.0 == from.0 && sent.1 == to && sent.2 == frame);
+                let known = self
+                    .sent
+                    .iter()
+                    .any(|sent| sent.0 == from.0 && sent.1 == to && sent.2 == frame);
                 require(known, INTEGRITY, || {
                     let (head, body) = (frame.head.len(), frame.body.len());
                     format!(
@@ -182,7 +222,11 @@ impl<T: Transport> Trio<T> {
                     return Err(Broken::new(self.promise, what));
                 }
             }
-            if self.until(RESEND_INTERVAL, |trio| trio.arrived(from, to).any(|found| *found == frame)).await?
+            if self
+                .until(RESEND_INTERVAL, |trio| {
+                    trio.arrived(from, to).any(|found| *found == frame)
+                })
+                .await?
             {
                 return Ok(());
             }

@@ -42,8 +42,12 @@ pub(crate) fn wait_up_to<T>(timeout: Duration, future: impl Future<Output = T>) 
 
 /// Blocks this thread on `future`. Returns an error after [`TIMEOUT`].
 pub(crate) fn wait<T>(future: impl Future<Output = T>) -> Result<T, String> {
-    wait_up_to(TIMEOUT, future)
-        .ok_or_else(|| format!("nothing came within {} s; was the waker woken?", TIMEOUT.as_secs()))
+    wait_up_to(TIMEOUT, future).ok_or_else(|| {
+        format!(
+            "nothing came within {} s; was the waker woken?",
+            TIMEOUT.as_secs()
+        )
+    })
 }
 
 /// Wakes a task on any runtime every few milliseconds, so that the task can check its timeout.

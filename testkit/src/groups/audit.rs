@@ -5,8 +5,9 @@ use std::fmt::Arguments;
 use std::task::{Context, Poll};
 
 use consensus_api::{
-    Batch, Clock, DiskSpace, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval, LogStorage,
-    Recovered, RecoveredGroups, SnapshotStorage, StorageError, StoreId, Timer, WriteSeq,
+    Batch, Clock, DiskSpace, GroupId, GroupStorage, Identity, Index, LogReader, LogRemoval,
+    LogStorage, Recovered, RecoveredGroups, SnapshotStorage, StorageError, StoreId, Timer,
+    WriteSeq,
 };
 
 use super::property::Property;
@@ -35,36 +36,72 @@ struct LogModel {
 impl LogModels {
     /// Returns whether the group's log has reported the entry at `index` durable, or a snapshot that covers it.
     pub(super) fn holds(&self, group: GroupId, index: Index) -> bool {
-        self.logs.get(&group).is_some_and(|LogModel { writes: Writes { durable, .. }, .. }| {
-            let mark = durable.outline().snapshot.as_ref();
-            durable.entries().contains_key(&index) || mark.is_some_and(|mark| mark.index >= index)
-        })
+        self.logs.get(&group).is_some_and(
+            |LogModel {
+                 writes: Writes { durable, .. },
+                 ..
+             }| {
+                let mark = durable.outline().snapshot.as_ref();
+                durable.entries().contains_key(&index)
+                    || mark.is_some_and(|mark| mark.index >= index)
+            },
+        )
     }
 
     /// Returns the number of groups with a write in flight.
     fn groups_writing(&self) -> usize {
-        self.logs.values().filter(|log| log.writes.pending.iter().any(|(_, batch)| !batch.is_lazy())).count()
+        self.logs
+            .values()
+            .filter(|log| log.writes.pending.iter().any(|(_, batch)| !batch.is_lazy()))
+            .count()
     }
 
     /// Compares a newly opened log with its model, and resets the model to the log. Returns a description of any violation.
     fn compare(&mut self, group: GroupId, store: StoreId, found: Image) -> Option<String> {
-        let writes = Writes { durable: found.clone(), ..Writes::default() };
-        let known = self.logs.insert(group, LogModel { store, writes, is_being_removed: false });
-        let LogModel { store: before, writes: Writes { durable: expected, pending }, is_being_removed } =
-            known.unwrap_or_default();
+        let writes = Writes {
+            durable: found.clone(),
+            ..Writes::default()
+        };
+        let known = self.logs.insert(
+            group,
+            LogModel {
+                store,
+                writes,
+                is_being_removed: false,
+            },
+        );
+        let LogModel {
+            store: before,
+            writes:
+                Writes {
+                    durable: expected,
+                    pending,
+                },
+            is_being_removed,
+        } = known.unwrap_or_default();
         let empty = Image::default();
         if self.removed.contains(&store) {
             return Some(format!("has the id {store} of a log that was removed"));
         }
         if store != before && (is_being_removed || expected.agrees_with(&empty)) {
-            return (!found.agrees_with(&empty)).then(|| format!("is new, and holds {:?}", found.outline()));
+            return (!found.agrees_with(&empty))
+                .then(|| format!("is new, and holds {:?}", found.outline()));
         }
         if store != before {
             return Some(format!("had the id {before}, and has {store}"));
         }
         let acknowledged = expected.outline().clone();
-        let is_valid = is_valid_recovery(&found, expected, pending.into_iter().map(|(_, batch)| batch));
-        (!is_valid).then(|| format!("acknowledged {acknowledged:?}, and holds {:?}", found.outline()))
+        let is_valid = is_valid_recovery(
+            &found,
+            expected,
+            pending.into_iter().map(|(_, batch)| batch),
+        );
+        (!is_valid).then(|| {
+            format!(
+                "acknowledged {acknowledged:?}, and holds {:?}",
+                found.outline()
+            )
+        })
     }
 }
 
@@ -86,16 +123,18 @@ impl Auditor {
     pub(super) fn report_failure(&self, what: Arguments<'_>) {
         self.process.log(what);
         if !self.process.may_disk_fail() {
-            self.state
-                .lock()
-                .findings
-                .violate(Property::Survival, format_args!("node {} {what}", self.process.id()));
+            self.state.lock().findings.violate(
+                Property::Survival,
+                format_args!("node {} {what}", self.process.id()),
+            );
         }
     }
 
     fn report_violation(&self, group: GroupId, what: &str) {
         let what = format!("the log of node {} {what}", self.process.id());
-        self.state.lock().violate_all(group, [(Property::Disks, what)]);
+        self.state
+            .lock()
+            .violate_all(group, [(Property::Disks, what)]);
     }
 }
 
@@ -110,10 +149,20 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
         let recovered = self.storage.attach(identity)?;
         let models = self.auditor.models.lock();
         if models.groups_writing() > 1 {
-            self.auditor.state.lock().findings.count("ends amid batches of several groups");
+            self.auditor
+                .state
+                .lock()
+                .findings
+                .count("ends amid batches of several groups");
         }
-        for group in self.storage.groups().into_iter().filter(|group| !models.logs.contains_key(group)) {
-            self.auditor.report_violation(group, "exists, although it was removed or never created");
+        for group in self
+            .storage
+            .groups()
+            .into_iter()
+            .filter(|group| !models.logs.contains_key(group))
+        {
+            self.auditor
+                .report_violation(group, "exists, although it was removed or never created");
         }
         Ok(recovered)
     }
@@ -126,16 +175,29 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
         // From now on the log may exist on the disk.
         self.auditor.models.lock().logs.entry(group).or_default();
         let timer = self.auditor.process.clock().timer();
-        Ok(AuditedLog { log: self.storage.log(group)?, group, auditor: self.auditor.clone(), timer })
+        Ok(AuditedLog {
+            log: self.storage.log(group)?,
+            group,
+            auditor: self.auditor.clone(),
+            timer,
+        })
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
         let (models, removal) = (self.auditor.models.clone(), self.storage.remove(group));
-        models.lock().logs.entry(group).and_modify(|log| log.is_being_removed = true);
+        models
+            .lock()
+            .logs
+            .entry(group)
+            .and_modify(|log| log.is_being_removed = true);
         Box::pin(async move {
             removal.await?;
             let mut models = models.lock();
-            if models.logs.get(&group).is_some_and(|log| log.is_being_removed) {
+            if models
+                .logs
+                .get(&group)
+                .is_some_and(|log| log.is_being_removed)
+            {
                 let store = models.logs.remove(&group).map(|log| log.store);
                 models.removed.extend(store);
             }
@@ -143,12 +205,23 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
         })
     }
 
-    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
+    fn poll_work(
+        &mut self,
+        cx: &mut Context<'_>,
+        overdue: &mut Vec<GroupId>,
+    ) -> Result<(), StorageError> {
         let before = overdue.len();
         let result = self.storage.poll_work(cx, overdue);
-        result.inspect_err(|error| self.auditor.report_failure(format_args!("cannot write: {error}")))?;
+        result.inspect_err(|error| {
+            self.auditor
+                .report_failure(format_args!("cannot write: {error}"))
+        })?;
         if overdue.len() > before {
-            self.auditor.state.lock().findings.count("compactions that a storage asked for");
+            self.auditor
+                .state
+                .lock()
+                .findings
+                .count("compactions that a storage asked for");
         }
         Ok(())
     }
@@ -164,12 +237,20 @@ pub(super) struct AuditedLog<L> {
 
 impl<L: LogStorage> AuditedLog<L> {
     fn with_model(&self, change: impl FnOnce(&mut LogModel)) {
-        self.auditor.models.lock().logs.get_mut(&self.group).map(change);
+        self.auditor
+            .models
+            .lock()
+            .logs
+            .get_mut(&self.group)
+            .map(change);
     }
 
     fn poll_stall(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Auditor { process, state, .. } = &self.auditor;
-        let until = state.lock().placement(self.group, process.id()).map(|placement| placement.stalled_until);
+        let until = state
+            .lock()
+            .placement(self.group, process.id())
+            .map(|placement| placement.stalled_until);
         let left = until.unwrap_or_default().saturating_sub(process.now());
         self.timer.poll_until(cx, process.clock().now() + left)
     }
@@ -182,8 +263,14 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
         let (recovered, reader) = (self.log.attach(identity)?, self.log.reader());
         let entries = expect_ready(reader.read(Index(1)..Index(u64::MAX), usize::MAX));
         let found = Image::of(recovered.outline.clone(), entries?);
-        let violation = self.auditor.models.lock().compare(self.group, recovered.store, found);
-        violation.into_iter().for_each(|what| self.auditor.report_violation(self.group, &what));
+        let violation = self
+            .auditor
+            .models
+            .lock()
+            .compare(self.group, recovered.store, found);
+        violation
+            .into_iter()
+            .for_each(|what| self.auditor.report_violation(self.group, &what));
         Ok(recovered)
     }
 

@@ -19,18 +19,35 @@ const GRACE: Duration = Duration::from_millis(500);
 impl<E: Engine> Service<E> {
     /// Writes a new command with `bytes` bytes of padding.
     pub(super) async fn write(&self, group: GroupId, bytes: usize) -> Result<(), Error> {
-        let (replica, process, state) =
-            (self.replica(group).ok_or_else(no_replica_error)?, self.process(), &self.auditor.state);
-        let command = state.lock().group(group).history.begin_write(group, process.stamp());
+        let (replica, process, state) = (
+            self.replica(group).ok_or_else(no_replica_error)?,
+            self.process(),
+            &self.auditor.state,
+        );
+        let command = state
+            .lock()
+            .group(group)
+            .history
+            .begin_write(group, process.stamp());
         process.record(Kind::Request, |event| {
-            event.numbered(command).saying(format!("write {command} to group {group}"))
+            event
+                .numbered(command)
+                .saying(format!("write {command} to group {group}"))
         });
-        let response = self.await_response(group, replica.propose((command, vec![0xa5; bytes]))).await;
-        process.record(Kind::Answer, |event| event.numbered(command).saying(format!("{response:?}")));
+        let response = self
+            .await_response(group, replica.propose((command, vec![0xa5; bytes])))
+            .await;
+        process.record(Kind::Answer, |event| {
+            event.numbered(command).saying(format!("{response:?}"))
+        });
         let (outcome, what) = match &response {
-            Ok((index, offset, _)) => {
-                (Outcome::Applied { at: (*index, *offset), answered: process.stamp() }, "writes answered")
-            }
+            Ok((index, offset, _)) => (
+                Outcome::Applied {
+                    at: (*index, *offset),
+                    answered: process.stamp(),
+                },
+                "writes answered",
+            ),
             Err(error) if error.may_have_happened() => (Outcome::Unknown, "outcomes unknown"),
             Err(_) => (Outcome::Refused, "writes refused"),
         };
@@ -42,9 +59,15 @@ impl<E: Engine> Service<E> {
 
     /// Reads the last write of every key. `level` must be `Linearizable` or `Lease`.
     pub(super) async fn read(&self, group: GroupId, level: ReadLevel) -> Result<(), Error> {
-        let (replica, invoked) = (self.replica(group).ok_or_else(no_replica_error)?, self.process().stamp());
+        let (replica, invoked) = (
+            self.replica(group).ok_or_else(no_replica_error)?,
+            self.process().stamp(),
+        );
         let latest = self
-            .await_response(group, replica.read_at(level, |machine| machine.ledger.latest.clone()))
+            .await_response(
+                group,
+                replica.read_at(level, |machine| machine.ledger.latest.clone()),
+            )
             .await?;
         let (answered, mut state) = (self.process().stamp(), self.auditor.state.lock());
         state.findings.count(if level == ReadLevel::Lease {
@@ -54,7 +77,10 @@ impl<E: Engine> Service<E> {
         });
         let history = &mut state.group(group).history;
         for key in 0..crate::cluster::KEYS {
-            history.add_read(key, Call::read(invoked, answered, latest.get(&key).copied()));
+            history.add_read(
+                key,
+                Call::read(invoked, answered, latest.get(&key).copied()),
+            );
         }
         Ok(())
     }
@@ -63,7 +89,9 @@ impl<E: Engine> Service<E> {
     pub(super) async fn ledger(&self, group: GroupId) -> Result<Ledger, Error> {
         self.await_response(
             group,
-            self.replica(group).ok_or_else(no_replica_error)?.read(|machine| machine.ledger.clone()),
+            self.replica(group)
+                .ok_or_else(no_replica_error)?
+                .read(|machine| machine.ledger.clone()),
         )
         .await
     }
@@ -83,13 +111,21 @@ impl<E: Engine> Service<E> {
                 return response;
             }
         }
-        state
-            .lock()
-            .violate_all(group, [(Property::Deadlines, format!("node {} does not answer", process.id()))]);
-        Err(Error::OutcomeUnknown { reason: "the client gave up" })
+        state.lock().violate_all(
+            group,
+            [(
+                Property::Deadlines,
+                format!("node {} does not answer", process.id()),
+            )],
+        );
+        Err(Error::OutcomeUnknown {
+            reason: "the client gave up",
+        })
     }
 }
 
 pub(super) fn no_replica_error() -> Error {
-    Error::Stopped { cause: "no replica of the group runs on this host".into() }
+    Error::Stopped {
+        cause: "no replica of the group runs on this host".into(),
+    }
 }

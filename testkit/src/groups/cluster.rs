@@ -38,29 +38,50 @@ impl<E: Engine> Cluster<E> {
     /// Starts the plan's groups, and injects no fault. `disk` creates each machine's disk from a seed.
     pub fn start<D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D, options: E::Options) -> Self {
         let state = Shared::new(ClusterState::new(&plan));
-        let models: Vec<Shared<LogModels>> = (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
-        let (shared_state, host_config, config) = (state.clone(), plan.host_config, plan.config.clone());
+        let models: Vec<Shared<LogModels>> =
+            (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
+        let (shared_state, host_config, config) =
+            (state.clone(), plan.host_config, plan.config.clone());
         let program = move |boot: Boot<D::Storage>| {
-            let (process, models) = (boot.process.clone(), models[boot.process.id().0 as usize].clone());
-            let auditor = Auditor { process, state: shared_state.clone(), models };
+            let (process, models) = (
+                boot.process.clone(),
+                models[boot.process.id().0 as usize].clone(),
+            );
+            let auditor = Auditor {
+                process,
+                state: shared_state.clone(),
+                models,
+            };
             let (config, options) = (config.clone(), options.clone());
             async move {
                 let booted = Service::boot(boot, auditor.clone(), host_config, config, options);
-                Ok(booted
-                    .inspect_err(|error| auditor.report_failure(format_args!("cannot start: {error}")))?)
+                Ok(booted.inspect_err(|error| {
+                    auditor.report_failure(format_args!("cannot start: {error}"))
+                })?)
             }
         };
         let simulation = Simulation::new(plan.setup.clone(), disk, program);
         let timeout = plan.config.election_timeout_max;
-        let (leaderships, views, replacements) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-        Self { simulation, plan, state, timeout, leaderships, views, replacements, recorded_group: None }
+        let (leaderships, views, replacements) =
+            (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        Self {
+            simulation,
+            plan,
+            state,
+            timeout,
+            leaderships,
+            views,
+            replacements,
+            recorded_group: None,
+        }
     }
 
     /// Records the run into `recording` from now on; [`Simulation::take_recording`] returns the result. The lanes of the nodes show the
     /// roles and commits of `group`. Role changes in other groups appear as notes. Recording does not change the run.
     pub fn start_recording(&mut self, group: impl Into<GroupId>, recording: Recording) {
         self.recorded_group = Some(group.into());
-        self.simulation.start_recording_with(recording, bundle::describe::<E::Message>);
+        self.simulation
+            .start_recording_with(recording, bundle::describe::<E::Message>);
     }
 
     /// Returns all groups.
@@ -70,19 +91,34 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the hosts that should run a replica of `group`.
     pub fn members(&self, group: impl Into<GroupId>) -> Vec<NodeId> {
-        self.state.lock().group(group.into()).placements.keys().copied().collect()
+        self.state
+            .lock()
+            .group(group.into())
+            .placements
+            .keys()
+            .copied()
+            .collect()
     }
 
     /// Returns the state of the running replicas of `group` at the checkers' last poll.
     pub fn replicas(&self, group: impl Into<GroupId>) -> BTreeMap<NodeId, ReplicaView> {
-        self.views.get(&group.into()).map(|view| view.replicas.clone()).unwrap_or_default()
+        self.views
+            .get(&group.into())
+            .map(|view| view.replicas.clone())
+            .unwrap_or_default()
     }
 
     /// Returns the leader with the highest generation at the checkers' last poll.
     pub fn leader(&self, group: impl Into<GroupId>) -> Option<NodeId> {
-        let leaders =
-            self.views.get(&group.into())?.replicas.iter().filter(|(_, it)| it.role == Role::Leader);
-        leaders.max_by_key(|(_, it)| it.generation).map(|(node, _)| *node)
+        let leaders = self
+            .views
+            .get(&group.into())?
+            .replicas
+            .iter()
+            .filter(|(_, it)| it.role == Role::Leader);
+        leaders
+            .max_by_key(|(_, it)| it.generation)
+            .map(|(node, _)| *node)
     }
 
     /// Returns the number of commands in each replica's state, as of its last applied command. Unlike a status, this number never lags.
@@ -92,7 +128,13 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the number of hits of a coverage mark, named as in [`Report::counts`](super::Report::counts).
     pub fn count(&self, what: &str) -> u64 {
-        self.state.lock().findings.counts().get(what).copied().unwrap_or(0)
+        self.state
+            .lock()
+            .findings
+            .counts()
+            .get(what)
+            .copied()
+            .unwrap_or(0)
     }
 
     /// Returns the status of a replica, if the replica is running.
@@ -117,10 +159,14 @@ impl<E: Engine> Cluster<E> {
         group: impl Into<GroupId>,
     ) -> Task<Result<Duration, Error>> {
         let group = group.into();
-        self.simulation.spawn(node, move |service, process| async move {
-            let began = process.now();
-            service.write(group, 0).await.map(|()| process.now().saturating_sub(began))
-        })
+        self.simulation
+            .spawn(node, move |service, process| async move {
+                let began = process.now();
+                service
+                    .write(group, 0)
+                    .await
+                    .map(|()| process.now().saturating_sub(began))
+            })
     }
 
     /// Starts a client that sends `writes` sequential writes to a replica.
@@ -147,7 +193,9 @@ impl<E: Engine> Cluster<E> {
         level: ReadLevel,
     ) -> Task<Result<(), Error>> {
         let group = group.into();
-        self.simulation.spawn(node, move |service, _| async move { service.read(group, level).await })
+        self.simulation.spawn(node, move |service, _| async move {
+            service.read(group, level).await
+        })
     }
 
     /// Runs until `task` ends, and returns its result. Returns `None` if the task dies or exceeds the timeout
@@ -161,59 +209,92 @@ impl<E: Engine> Cluster<E> {
     pub(super) fn fail_on_violation(&self) {
         let violation = self.state.lock().findings.violations().first().cloned();
         if let Some((property, what)) = violation {
-            self.simulation.fail(format_args!("{} violates \"{property}\": {what}", E::NAME));
+            self.simulation
+                .fail(format_args!("{} violates \"{property}\": {what}", E::NAME));
         }
     }
 
-    fn view(&mut self, group: GroupId, hosts: &BTreeMap<NodeId, (Health, Option<Service<E>>)>) -> View {
+    fn view(
+        &mut self,
+        group: GroupId,
+        hosts: &BTreeMap<NodeId, (Health, Option<Service<E>>)>,
+    ) -> View {
         let now = self.simulation.now();
         let (placements, busy_at, is_unstable) = {
             let mut state = self.state.lock();
-            let Group { placements, busy_at, is_changing, not_bootstrapped, .. } = state.group(group);
+            let Group {
+                placements,
+                busy_at,
+                is_changing,
+                not_bootstrapped,
+                ..
+            } = state.group(group);
             let before = self.views.get(&group).map(|view| &view.replicas);
             not_bootstrapped.retain(|node| {
-                before.and_then(|all| all.get(node)).is_none_or(|it| it.commit == Index::ZERO)
+                before
+                    .and_then(|all| all.get(node))
+                    .is_none_or(|it| it.commit == Index::ZERO)
             });
             (
                 placements.clone(),
                 *busy_at,
-                *is_changing || !not_bootstrapped.is_empty() || self.simulation.is_network_unreliable(),
+                *is_changing
+                    || !not_bootstrapped.is_empty()
+                    || self.simulation.is_network_unreliable(),
             )
         };
         let mut view = View {
             now,
             busy_at,
-            faults: ActiveFaults { is_unstable, ..ActiveFaults::default() },
+            faults: ActiveFaults {
+                is_unstable,
+                ..ActiveFaults::default()
+            },
             ..View::default()
         };
         for (node, placement) in &placements {
             let (health, service) = &hosts[node];
             let is_due = placement.start_not_before <= now && *health != Health::Paused;
-            let replica = service.as_ref().and_then(|service| self.supervise(service, group, is_due));
+            let replica = service
+                .as_ref()
+                .and_then(|service| self.supervise(service, group, is_due));
             let condition = match (health, service) {
                 (Health::Down | Health::Paused, _) => MemberHealth::Down,
-                (Health::Well, Some(service)) if replica.is_some() && placement.stalled_until <= now => {
+                (Health::Well, Some(service))
+                    if replica.is_some() && placement.stalled_until <= now =>
+                {
                     MemberHealth::Healthy {
                         incarnation: service.process().incarnation(),
                         quiesces: service.quiesces,
                     }
                 }
-                (Health::Well, Some(service)) if replica.is_none() && !service.is_stopping(group) => {
+                (Health::Well, Some(service))
+                    if replica.is_none() && !service.is_stopping(group) =>
+                {
                     MemberHealth::Down
                 }
                 _ => MemberHealth::Degraded,
             };
             view.faults.members.insert(*node, condition);
-            view.replicas.extend(replica.map(|replica| (*node, replica)));
+            view.replicas
+                .extend(replica.map(|replica| (*node, replica)));
             view.faults.cuts.extend(
-                placements.keys().filter(|to| self.simulation.is_cut(*node, **to)).map(|to| (*node, *to)),
+                placements
+                    .keys()
+                    .filter(|to| self.simulation.is_cut(*node, **to))
+                    .map(|to| (*node, *to)),
             );
         }
         view
     }
 
     /// Returns the state of a running replica. Starts the replica if it is not running and `is_due`.
-    fn supervise(&mut self, service: &Service<E>, group: GroupId, is_due: bool) -> Option<ReplicaView> {
+    fn supervise(
+        &mut self,
+        service: &Service<E>,
+        group: GroupId,
+        is_due: bool,
+    ) -> Option<ReplicaView> {
         let node = service.process().id();
         if let Some(replica) = service.replica(group) {
             let status = replica.watch();
@@ -221,16 +302,21 @@ impl<E: Engine> Cluster<E> {
             let Some(cause) = &status.stopped else {
                 return Some(ReplicaView::of(&status, service.host().resting(group)));
             };
-            service.auditor.report_failure(format_args!("has stopped in group {group}: {cause}"));
+            service
+                .auditor
+                .report_failure(format_args!("has stopped in group {group}: {cause}"));
             service.replicas.lock().remove(&group);
         }
         if is_due {
-            self.simulation.spawn(node, move |service, process| async move {
-                if let Err(error) = service.start(group) {
-                    service.auditor.report_failure(format_args!("cannot start group {group}: {error}"));
-                    process.exit(error);
-                }
-            });
+            self.simulation
+                .spawn(node, move |service, process| async move {
+                    if let Err(error) = service.start(group) {
+                        service
+                            .auditor
+                            .report_failure(format_args!("cannot start group {group}: {error}"));
+                        process.exit(error);
+                    }
+                });
         }
         None
     }
@@ -240,17 +326,31 @@ impl<E: Engine> Cluster<E> {
         for (node, replica) in &view.replicas {
             let summary = |it: &ReplicaView| (it.role, it.generation, it.leader, it.resting);
             let before = before.and_then(|view| view.replicas.get(node));
-            let ReplicaView { role, generation, leader, commit, resting } = replica;
-            let lane =
-                self.recorded_group.filter(|it| *it == group).and_then(|_| self.simulation.process(*node));
+            let ReplicaView {
+                role,
+                generation,
+                leader,
+                commit,
+                resting,
+            } = replica;
+            let lane = self
+                .recorded_group
+                .filter(|it| *it == group)
+                .and_then(|_| self.simulation.process(*node));
             let first_new = before.map_or(*commit, |before| before.commit.next());
-            if let Some(process) = lane.as_ref().filter(|_| Index::ZERO < first_new && first_new <= *commit) {
+            if let Some(process) = lane
+                .as_ref()
+                .filter(|_| Index::ZERO < first_new && first_new <= *commit)
+            {
                 process.record(Kind::Commit, |event| event.about(first_new.0, commit.0));
             }
             if before.map(summary) == Some(summary(replica)) {
                 continue;
             }
-            let (role, quiescence) = (role.as_str(), if resting.is_some() { ", quiescent" } else { "" });
+            let (role, quiescence) = (
+                role.as_str(),
+                if resting.is_some() { ", quiescent" } else { "" },
+            );
             let leader = leader.map_or("none".to_owned(), |leader| leader.to_string());
             let text = format!(
                 "group {group}: node {node} is {role} at {generation}, leader {leader}, commit {commit}{quiescence}"
@@ -292,18 +392,26 @@ impl<E: Engine> Scenario for Cluster<E> {
         for group in self.groups() {
             let view = self.view(group, &hosts);
             let new = || Leadership::new(E::CAPABILITIES, self.timeout, group != GroupId::ZERO);
-            let violations = self.leaderships.entry(group).or_insert_with(new).check(&view);
+            let violations = self
+                .leaderships
+                .entry(group)
+                .or_insert_with(new)
+                .check(&view);
             self.state.lock().violate_all(group, violations);
             self.log_changes(group, &view);
             self.views.insert(group, view);
         }
-        self.replacements.values_mut().for_each(|it| it.proceed(&mut self.simulation, &self.state));
+        self.replacements
+            .values_mut()
+            .for_each(|it| it.proceed(&mut self.simulation, &self.state));
         self.fail_on_violation();
     }
 }
 
 impl<E: Engine> fmt::Debug for Cluster<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Cluster").field("plan", &self.plan).finish_non_exhaustive()
+        f.debug_struct("Cluster")
+            .field("plan", &self.plan)
+            .finish_non_exhaustive()
     }
 }

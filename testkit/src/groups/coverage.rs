@@ -32,5 +32,12 @@ pub fn absent(
     is_large_sample: bool,
 ) -> Vec<&'static str> {
     let with_changes = engine.membership_change && is_large_sample;
-    missing(counts, &[(true, &ALWAYS), (engine.leader, &WITH_LEADERS), (with_changes, &WITH_CHANGES)])
+    missing(
+        counts,
+        &[
+            (true, &ALWAYS),
+            (engine.leader, &WITH_LEADERS),
+            (with_changes, &WITH_CHANGES),
+        ],
+    )
 }

@@ -44,7 +44,9 @@ impl History {
     }
 
     pub(super) fn end_write(&mut self, command: u64, outcome: Outcome) {
-        self.writes.entry(command).and_modify(|write| write.1 = outcome);
+        self.writes
+            .entry(command)
+            .and_modify(|write| write.1 = outcome);
     }
 
     pub(super) fn add_read(&mut self, key: u64, read: Call) {
@@ -66,24 +68,43 @@ impl History {
         if group_of(command) != group {
             violations.push((
                 Property::Isolation,
-                format!("node {node} applies a command of group {}", group_of(command)),
+                format!(
+                    "node {node} applies a command of group {}",
+                    group_of(command)
+                ),
             ));
         }
         if ledger.doubled.contains(&command) {
-            violations
-                .push((Property::Agreement, format!("node {node} applies command {command} a second time")));
+            violations.push((
+                Property::Agreement,
+                format!("node {node} applies command {command} a second time"),
+            ));
         }
         violations
     }
 
     /// Checks a replica's state after it has restored a snapshot.
-    pub(super) fn check_restore(&self, group: GroupId, node: NodeId, ledger: &Ledger) -> Violations {
-        let other =
-            ledger.applied.keys().map(|command| group_of(*command)).find(|other_group| *other_group != group);
+    pub(super) fn check_restore(
+        &self,
+        group: GroupId,
+        node: NodeId,
+        ledger: &Ledger,
+    ) -> Violations {
+        let other = ledger
+            .applied
+            .keys()
+            .map(|command| group_of(*command))
+            .find(|other_group| *other_group != group);
         let foreign = other.map(|other_group| {
-            (Property::Isolation, format!("node {node} restores a snapshot of group {other_group}"))
+            (
+                Property::Isolation,
+                format!("node {node} restores a snapshot of group {other_group}"),
+            )
         });
-        foreign.into_iter().chain(self.check_state(node, ledger)).collect()
+        foreign
+            .into_iter()
+            .chain(self.check_state(node, ledger))
+            .collect()
     }
 
     fn check_state(&self, node: NodeId, ledger: &Ledger) -> Violations {
@@ -112,7 +133,10 @@ impl History {
                 Outcome::Applied { at, .. } => found == Some(at),
             };
             (!is_right).then(|| {
-                (Property::Answers, format!("command {command} was {outcome:?}, and is at {found:?}"))
+                (
+                    Property::Answers,
+                    format!("command {command} was {outcome:?}, and is at {found:?}"),
+                )
             })
         });
         wrong.collect()
@@ -126,9 +150,16 @@ impl History {
                 Outcome::Unknown => None,
                 Outcome::Applied { answered, .. } => Some(*answered),
             };
-            calls.entry(command % KEYS).or_default().push(Call::write(*invoked, answered, *command));
+            calls
+                .entry(command % KEYS)
+                .or_default()
+                .push(Call::write(*invoked, answered, *command));
         }
-        let wrong = calls.iter().filter_map(|(key, calls)| Some((key, linearizability::check(calls).err()?)));
-        wrong.map(|(key, reason)| (Property::Linearizability, format!("at key {key}, {reason}"))).collect()
+        let wrong = calls
+            .iter()
+            .filter_map(|(key, calls)| Some((key, linearizability::check(calls).err()?)));
+        wrong
+            .map(|(key, reason)| (Property::Linearizability, format!("at key {key}, {reason}")))
+            .collect()
     }
 }

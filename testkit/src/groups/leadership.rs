@@ -73,25 +73,36 @@ impl Leadership {
             self.anomalies.clear();
             self.followers.clear();
         }
-        let is_degraded = self.faults.members.values().any(|condition| *condition == MemberHealth::Degraded);
+        let is_degraded = self
+            .faults
+            .members
+            .values()
+            .any(|condition| *condition == MemberHealth::Degraded);
         if self.capabilities.leader && !is_degraded && !self.faults.is_unstable {
             violations.extend(self.check_generation(view));
             violations.extend(self.check_followers(view));
             let before = std::mem::take(&mut self.anomalies);
-            for (anomaly, timeouts) in
-                self.stale_quiescence(view).into_iter().chain(self.pending_progress(view))
+            for (anomaly, timeouts) in self
+                .stale_quiescence(view)
+                .into_iter()
+                .chain(self.pending_progress(view))
             {
                 let since = before.get(&anomaly).copied().unwrap_or(view.now);
                 self.anomalies.insert(anomaly, since);
                 if view.now > since + self.timeout * timeouts {
                     let (property, node, what) = anomaly;
                     let subject = node.map_or("a quorum".to_owned(), |node| format!("node {node}"));
-                    violations
-                        .push((property, format!("since {:.3} s {subject} {what}", since.as_secs_f64())));
+                    violations.push((
+                        property,
+                        format!("since {:.3} s {subject} {what}", since.as_secs_f64()),
+                    ));
                 }
             }
         }
-        violations.into_iter().map(|(property, what)| (property, format!("{what}{view}"))).collect()
+        violations
+            .into_iter()
+            .map(|(property, what)| (property, format!("{what}{view}")))
+            .collect()
     }
 
     fn check_leaders(&mut self, view: &View) -> Vec<(Property, String)> {
@@ -99,9 +110,18 @@ impl Leadership {
         for (node, replica) in &view.replicas {
             if replica.role == Role::Leader {
                 // A Raft term has one leader. In Paxos, each member has its own ballot in every round.
-                let owner = if self.capabilities.holes { replica.generation.node } else { NodeId(0) };
-                let first =
-                    *self.leaders.entry(Generation { node: owner, ..replica.generation }).or_insert(*node);
+                let owner = if self.capabilities.holes {
+                    replica.generation.node
+                } else {
+                    NodeId(0)
+                };
+                let first = *self
+                    .leaders
+                    .entry(Generation {
+                        node: owner,
+                        ..replica.generation
+                    })
+                    .or_insert(*node);
                 if first != *node {
                     violations.push((
                         Property::Leaders,
@@ -109,7 +129,10 @@ impl Leadership {
                     ));
                 }
             }
-            if replica.resting.is_some_and(|at| at != replica.generation || replica.leader != Some(at.node)) {
+            if replica
+                .resting
+                .is_some_and(|at| at != replica.generation || replica.leader != Some(at.node))
+            {
                 violations.push((
                     Property::RestAgreement,
                     format!("node {node} is quiescent under a node that is not its leader"),
@@ -122,35 +145,64 @@ impl Leadership {
     /// Detects an election, and reports it if no fault explains it.
     fn check_generation(&mut self, view: &View) -> Option<(Property, String)> {
         let clique = self.clique.as_ref()?;
-        let newest_generation =
-            clique.iter().filter_map(|node| Some(view.replicas.get(node)?.generation)).max()?;
+        let newest_generation = clique
+            .iter()
+            .filter_map(|node| Some(view.replicas.get(node)?.generation))
+            .max()?;
         if newest_generation == self.newest_generation {
             return None;
         }
-        let had_leader = self.anomalies.keys().all(|(property, ..)| *property != Property::Failover);
+        let had_leader = self
+            .anomalies
+            .keys()
+            .all(|(property, ..)| *property != Property::Failover);
         let before = std::mem::replace(&mut self.newest_generation, newest_generation);
         self.newest_since = view.now;
         // The votes were split, or the election is about to end.
         self.anomalies.remove(&NO_ELECTION);
         let has_settled = view.now > self.faults_since + self.timeout * SETTLING_TIMEOUTS;
         (had_leader && has_settled && self.faults.is_isolated(clique)).then(|| {
-            (Property::Stability, format!("generation {newest_generation} follows {before} without a fault"))
+            (
+                Property::Stability,
+                format!("generation {newest_generation} follows {before} without a fault"),
+            )
         })
     }
 
     /// Reports a follower that loses a healthy leader. That follower would start an election if the other members allowed it.
     fn check_followers(&mut self, view: &View) -> Option<(Property, String)> {
-        let clique = self.clique.as_ref().filter(|clique| self.faults.is_isolated(clique))?;
-        let leads = |node: &NodeId| view.replicas.get(node).is_some_and(|it| it.role == Role::Leader);
-        let has_leader = |node: &NodeId| view.replicas.get(node).is_some_and(|it| it.leader.is_some());
-        let lost = self.followers.iter().copied().find(|node| !has_leader(node));
+        let clique = self
+            .clique
+            .as_ref()
+            .filter(|clique| self.faults.is_isolated(clique))?;
+        let leads = |node: &NodeId| {
+            view.replicas
+                .get(node)
+                .is_some_and(|it| it.role == Role::Leader)
+        };
+        let has_leader = |node: &NodeId| {
+            view.replicas
+                .get(node)
+                .is_some_and(|it| it.leader.is_some())
+        };
+        let lost = self
+            .followers
+            .iter()
+            .copied()
+            .find(|node| !has_leader(node));
         let has_settled = view.now > self.faults_since.max(self.newest_since) + self.timeout;
         if !has_settled || !clique.iter().any(leads) {
             self.followers.clear();
             return None;
         }
-        self.followers.extend(clique.iter().copied().filter(has_leader));
-        lost.map(|node| (Property::Stability, format!("node {node} has lost its leader without a fault")))
+        self.followers
+            .extend(clique.iter().copied().filter(has_leader));
+        lost.map(|node| {
+            (
+                Property::Stability,
+                format!("node {node} has lost its leader without a fault"),
+            )
+        })
     }
 
     /// Returns the replicas that are quiescent and should not be, each with the election timeouts for which that is tolerated.
@@ -158,9 +210,16 @@ impl Leadership {
         let faults = &self.faults;
         let stale_reason = |node: NodeId, replica: &ReplicaView| {
             let at = replica.resting.filter(|_| faults.is_healthy(node))?;
-            let is_same =
-                |leader: &ReplicaView| leader.resting == Some(at) && leader.commit == replica.commit;
-            if matches!(faults.members.get(&node), Some(MemberHealth::Healthy { quiesces: false, .. })) {
+            let is_same = |leader: &ReplicaView| {
+                leader.resting == Some(at) && leader.commit == replica.commit
+            };
+            if matches!(
+                faults.members.get(&node),
+                Some(MemberHealth::Healthy {
+                    quiesces: false,
+                    ..
+                })
+            ) {
                 Some("is quiescent on a host without host heartbeats")
             } else if !faults.reaches(at.node, node) {
                 Some("is quiescent under an unreachable leader")
@@ -169,46 +228,78 @@ impl Leadership {
                     .then_some("is quiescent in another state than its leader")
             }
         };
-        let stale =
-            view.replicas.iter().filter_map(|(node, replica)| Some((*node, stale_reason(*node, replica)?)));
+        let stale = view
+            .replicas
+            .iter()
+            .filter_map(|(node, replica)| Some((*node, stale_reason(*node, replica)?)));
         stale
-            .map(|(node, what)| ((Property::RestAgreement, Some(node), what), STALE_QUIESCENCE_TIMEOUTS))
+            .map(|(node, what)| {
+                (
+                    (Property::RestAgreement, Some(node), what),
+                    STALE_QUIESCENCE_TIMEOUTS,
+                )
+            })
             .collect()
     }
 
     /// Returns the progress that is still due, each item with its limit in election timeouts: an election, following the leader, or quiescing.
     fn pending_progress(&self, view: &View) -> Vec<(Anomaly, u32)> {
-        let (faults, Some(clique)) = (&self.faults, &self.clique) else { return Vec::new() };
+        let (faults, Some(clique)) = (&self.faults, &self.clique) else {
+            return Vec::new();
+        };
         let is_isolated = faults.is_isolated(clique);
         let leads = |(node, replica): &(&NodeId, &ReplicaView)| {
             replica.role == Role::Leader && faults.is_quorum(&faults.connected(**node))
         };
-        let Some((leader, _)) = view.replicas.iter().filter(leads).max_by_key(|(_, it)| it.generation) else {
+        let Some((leader, _)) = view
+            .replicas
+            .iter()
+            .filter(leads)
+            .max_by_key(|(_, it)| it.generation)
+        else {
             let no_election = is_isolated.then_some((NO_ELECTION, FAILOVER_TIMEOUTS));
             return no_election
                 .into_iter()
-                .chain([((Property::Failover, None, "has no leader"), ELECTIONS_TIMEOUTS)])
+                .chain([(
+                    (Property::Failover, None, "has no leader"),
+                    ELECTIONS_TIMEOUTS,
+                )])
                 .collect();
         };
         let connected = faults.connected(*leader);
-        let has_host_heartbeats =
-            |node| matches!(faults.members.get(node), Some(MemberHealth::Healthy { quiesces: true, .. }));
-        let may_quiesce = self.must_quiesce && is_isolated && connected.iter().all(has_host_heartbeats);
+        let has_host_heartbeats = |node| {
+            matches!(
+                faults.members.get(node),
+                Some(MemberHealth::Healthy { quiesces: true, .. })
+            )
+        };
+        let may_quiesce =
+            self.must_quiesce && is_isolated && connected.iter().all(has_host_heartbeats);
         let is_idle = view.now > view.busy_at.max(self.newest_since) + self.timeout / 4;
         let delay = |node: &NodeId| {
             let replica = view.replicas.get(node)?;
             if replica.leader != Some(*leader) {
                 return Some((
-                    (Property::Failover, Some(*node), "does not follow the leader"),
+                    (
+                        Property::Failover,
+                        Some(*node),
+                        "does not follow the leader",
+                    ),
                     FAILOVER_TIMEOUTS,
                 ));
             }
             let is_active = may_quiesce && is_idle && replica.resting.is_none();
-            is_active
-                .then_some(((Property::Rest, Some(*node), "is idle and not quiescent"), SETTLING_TIMEOUTS))
+            is_active.then_some((
+                (Property::Rest, Some(*node), "is idle and not quiescent"),
+                SETTLING_TIMEOUTS,
+            ))
         };
         connected.iter().filter_map(delay).collect()
     }
 }
 
-const NO_ELECTION: Anomaly = (Property::Failover, None, "has no leader, and holds no election");
+const NO_ELECTION: Anomaly = (
+    Property::Failover,
+    None,
+    "has no leader, and holds no election",
+);

@@ -28,10 +28,23 @@ impl StateMachine for Machine {
         let response = self.ledger.apply(at, command);
         let is_durable = self.models.lock().holds(group, at.index);
         let mut state = self.state.lock();
-        state.group(group).applied.insert(node, self.ledger.applied.len());
-        let violations = state.group(group).history.check_apply(group, node, number, &self.ledger);
-        let early =
-            || (Property::Durability, format!("node {node} applies entry {}, which its log lacks", at.index));
+        state
+            .group(group)
+            .applied
+            .insert(node, self.ledger.applied.len());
+        let violations = state
+            .group(group)
+            .history
+            .check_apply(group, node, number, &self.ledger);
+        let early = || {
+            (
+                Property::Durability,
+                format!(
+                    "node {node} applies entry {}, which its log lacks",
+                    at.index
+                ),
+            )
+        };
         let is_early = !is_durable && !state.applies_ahead;
         state.violate_all(group, violations.into_iter().chain(is_early.then(early)));
         response
@@ -46,7 +59,11 @@ impl StateMachine for Machine {
         self.ledger.restore(from)?;
         let mut state = self.state.lock();
         state.findings.count("snapshots restored");
-        let violations = state.group(self.group).history.check_restore(self.group, self.node, &self.ledger);
+        let violations =
+            state
+                .group(self.group)
+                .history
+                .check_restore(self.group, self.node, &self.ledger);
         state.violate_all(self.group, violations);
         Ok(())
     }

@@ -60,9 +60,17 @@ pub fn run_recorded<E: Engine, D: Disk>(
     recording: Recording,
 ) -> (Result<Report, Failed>, Recording) {
     let mut cluster = Cluster::<E>::start(plan.clone(), disk, options);
-    cluster.start_recording(group.or(plan.groups.keys().next().copied()).unwrap_or(GroupId::ZERO), recording);
+    cluster.start_recording(
+        group
+            .or(plan.groups.keys().next().copied())
+            .unwrap_or(GroupId::ZERO),
+        recording,
+    );
     let result = cluster.run_plan();
-    (result, cluster.simulation.take_recording().unwrap_or_default())
+    (
+        result,
+        cluster.simulation.take_recording().unwrap_or_default(),
+    )
 }
 
 /// 1 in `LASTING_ONE_IN` faults lasts for `LASTING_TIMEOUTS` election timeouts, with no other fault meanwhile. The liveness properties
@@ -81,9 +89,14 @@ struct LoadPeriod {
 
 impl LoadPeriod {
     fn drawn(now: Duration, rng: &mut Random) -> Self {
-        let (odds, millis_max) = rng.choose([(0, 4000), (0, 15_000), (1, 500), (4, 2000), (50, 6000)]);
+        let (odds, millis_max) =
+            rng.choose([(0, 4000), (0, 15_000), (1, 500), (4, 2000), (50, 6000)]);
         let until = now + Duration::from_millis(rng.below(millis_max));
-        Self { until, odds, padding_bytes_max: rng.choose([8, 300, 3000]) }
+        Self {
+            until,
+            odds,
+            padding_bytes_max: rng.choose([8, 300, 3000]),
+        }
     }
 }
 
@@ -94,10 +107,22 @@ impl<E: Engine> Cluster<E> {
             cluster.finish();
         });
         let (simulated, state) = (self.simulation.now(), self.state.lock());
-        let law = state.findings.violations().first().map(|(property, _)| *property);
+        let law = state
+            .findings
+            .violations()
+            .first()
+            .map(|(property, _)| *property);
         match result {
-            Ok(digest) => Ok(Report { digest, simulated, counts: state.findings.counts().clone() }),
-            Err(what) => Err(Failed { law, group: state.violation_group, what }),
+            Ok(digest) => Ok(Report {
+                digest,
+                simulated,
+                counts: state.findings.counts().clone(),
+            }),
+            Err(what) => Err(Failed {
+                law,
+                group: state.violation_group,
+                what,
+            }),
         }
     }
 
@@ -113,7 +138,12 @@ impl<E: Engine> Cluster<E> {
         while self.simulation.now() < self.plan.duration {
             let now = self.simulation.now();
             for group in self.groups() {
-                let new_load = || (LoadPeriod::default(), root.stream("clients", group.0.into()));
+                let new_load = || {
+                    (
+                        LoadPeriod::default(),
+                        root.stream("clients", group.0.into()),
+                    )
+                };
                 let (period, clients) = loads.entry(group).or_insert_with(new_load);
                 if period.until <= now {
                     *period = LoadPeriod::drawn(now, clients);
@@ -128,12 +158,19 @@ impl<E: Engine> Cluster<E> {
                     self.inject_random_fault(is_long, &mut rng);
                 }
                 // Some faults follow each other closely.
-                let micros =
-                    faults.below(self.plan.gap.as_micros() as u64 * 5 / 2) >> faults.choose([0, 0, 0, 0, 5]);
+                let micros = faults.below(self.plan.gap.as_micros() as u64 * 5 / 2)
+                    >> faults.choose([0, 0, 0, 0, 5]);
                 fault_at = now
-                    + if is_long { self.timeout * LASTING_TIMEOUTS } else { Duration::from_micros(micros) };
+                    + if is_long {
+                        self.timeout * LASTING_TIMEOUTS
+                    } else {
+                        Duration::from_micros(micros)
+                    };
                 if is_long && faults.one_in(2) {
-                    let idle = LoadPeriod { until: now + self.timeout * 3 / 2, ..LoadPeriod::default() };
+                    let idle = LoadPeriod {
+                        until: now + self.timeout * 3 / 2,
+                        ..LoadPeriod::default()
+                    };
                     loads.values_mut().for_each(|(period, _)| *period = idle);
                 }
             }
@@ -144,29 +181,44 @@ impl<E: Engine> Cluster<E> {
 
     fn request(&mut self, group: GroupId, period: LoadPeriod, rng: &mut Random) {
         let members = self.members(group);
-        let Some(&node) = rng.pick(&members) else { return };
-        let level = rng.choose([None, None, Some(ReadLevel::Linearizable), Some(ReadLevel::Lease)]);
+        let Some(&node) = rng.pick(&members) else {
+            return;
+        };
+        let level = rng.choose([
+            None,
+            None,
+            Some(ReadLevel::Linearizable),
+            Some(ReadLevel::Lease),
+        ]);
         let bytes = rng.below(period.padding_bytes_max) as usize;
         let wait = Duration::from_micros(rng.below(self.plan.look_every.as_micros() as u64));
-        self.simulation.spawn(node, move |service, process| async move {
-            process.sleep(wait).await;
-            match level {
-                Some(level) => service.read(group, level).await,
-                None => service.write(group, bytes).await,
-            }
-        });
+        self.simulation
+            .spawn(node, move |service, process| async move {
+                process.sleep(wait).await;
+                match level {
+                    Some(level) => service.read(group, level).await,
+                    None => service.write(group, bytes).await,
+                }
+            });
     }
 
     fn inject_random_fault(&mut self, is_long: bool, rng: &mut Random) {
-        let millis = rng.below(self.plan.setup.fault_duration_max.as_millis() as u64) >> rng.below(5);
-        let duration = if is_long { self.timeout * LASTING_TIMEOUTS } else { Duration::from_millis(millis) };
+        let millis =
+            rng.below(self.plan.setup.fault_duration_max.as_millis() as u64) >> rng.below(5);
+        let duration = if is_long {
+            self.timeout * LASTING_TIMEOUTS
+        } else {
+            Duration::from_millis(millis)
+        };
         let (machine_faults, group_faults) = (&self.plan.faults, &self.plan.group_faults);
         let drawn = rng.below((machine_faults.len() + group_faults.len()) as u64) as usize;
         if let Some(&fault) = machine_faults.get(drawn) {
             let node = rng.between(1, self.plan.setup.nodes);
             self.simulation.inject_for(node, fault, duration);
             // The fault may end before the checkers' next poll.
-            self.leaderships.values_mut().for_each(super::leadership::Leadership::reset_timers);
+            self.leaderships
+                .values_mut()
+                .for_each(super::leadership::Leadership::reset_timers);
             let affects_writes = matches!(
                 fault,
                 Fault::Crash | Fault::Kill | Fault::Blackout | Fault::DiskError | Fault::DiskFull
@@ -184,8 +236,9 @@ impl<E: Engine> Cluster<E> {
         for group in self.groups() {
             for node in self.members(group) {
                 let bytes = rng.below(2000) as usize;
-                self.simulation
-                    .spawn(node, move |service, _| async move { service.write(group, bytes).await });
+                self.simulation.spawn(node, move |service, _| async move {
+                    service.write(group, bytes).await
+                });
             }
         }
     }

@@ -82,7 +82,9 @@ impl Plan {
     pub fn quiet(seed: u64, nodes: u64, groups: u32) -> Self {
         Self {
             setup: Setup::new(seed, nodes),
-            groups: (1..=groups).map(|group| (GroupId(group), (1..=nodes).map(NodeId).collect())).collect(),
+            groups: (1..=groups)
+                .map(|group| (GroupId(group), (1..=nodes).map(NodeId).collect()))
+                .collect(),
             restless: Vec::new(),
             host_config: HostConfig::default(),
             config: NodeConfig::default(),
@@ -107,8 +109,14 @@ impl Plan {
             plan.groups.insert(GroupId(group), draw_members(rng, nodes));
         }
         let odds = rng.between(2, 3);
-        plan.faults = Fault::ALL.into_iter().filter(|_| rng.one_in(odds)).collect();
-        plan.group_faults = GroupFault::ALL.into_iter().filter(|_| rng.one_in(odds)).collect();
+        plan.faults = Fault::ALL
+            .into_iter()
+            .filter(|_| rng.one_in(odds))
+            .collect();
+        plan.group_faults = GroupFault::ALL
+            .into_iter()
+            .filter(|_| rng.one_in(odds))
+            .collect();
         if plan.group_faults.contains(&GroupFault::Version) {
             plan.restless = (1..=nodes).map(NodeId).filter(|_| rng.one_in(2)).collect();
         }
@@ -140,8 +148,10 @@ fn draw_group_count(rng: &mut Random) -> u32 {
 
 /// Draws the members of a group, usually 3.
 pub(super) fn draw_members(rng: &mut Random, nodes: u64) -> Vec<NodeId> {
-    let (mut members, size): (Vec<_>, _) =
-        ((1..=nodes).map(NodeId).collect(), rng.choose([1, 2, 3, 3, 3, 3, 3, 4, 5]));
+    let (mut members, size): (Vec<_>, _) = (
+        (1..=nodes).map(NodeId).collect(),
+        rng.choose([1, 2, 3, 3, 3, 3, 3, 4, 5]),
+    );
     while members.len() > size {
         members.remove(rng.below(members.len() as u64) as usize);
     }

@@ -20,17 +20,19 @@ impl<E: Engine> Cluster<E> {
         self.simulation.stop_faults();
         let now = self.simulation.now();
         for group in self.state.lock().groups.values_mut() {
-            group
-                .placements
-                .values_mut()
-                .for_each(|placement| placement.start_not_before = placement.start_not_before.min(now));
+            group.placements.values_mut().for_each(|placement| {
+                placement.start_not_before = placement.start_not_before.min(now)
+            });
         }
         self.check_histories();
         let groups = self.groups();
-        if !self
-            .run_until(CONVERGENCE_MAX, |cluster| groups.iter().all(|group| !cluster.is_replacing(*group)))
-        {
-            self.state.lock().findings.violate(Property::Convergence, "a member is still being replaced");
+        if !self.run_until(CONVERGENCE_MAX, |cluster| {
+            groups.iter().all(|group| !cluster.is_replacing(*group))
+        }) {
+            self.state
+                .lock()
+                .findings
+                .violate(Property::Convergence, "a member is still being replaced");
         }
         self.converge();
         self.await_quiescence();
@@ -69,7 +71,10 @@ impl<E: Engine> Cluster<E> {
             let (status, mut state) = (self.status(node, group), self.state.lock());
             let violations = match write.take().and(read.take()) {
                 Some(ledger) => state.group(group).history.check_responses(&ledger),
-                None => vec![(Property::Convergence, format!("node {node} serves no client: {status:?}"))],
+                None => vec![(
+                    Property::Convergence,
+                    format!("node {node} serves no client: {status:?}"),
+                )],
             };
             state.violate_all(group, violations);
         }
@@ -77,18 +82,24 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Spawns a task that returns a replica's state. If `writes`, the task writes first. It retries each request until the request succeeds.
-    fn read_state_with_retries(&mut self, group: GroupId, node: NodeId, writes: bool) -> Task<Ledger> {
-        self.simulation.spawn(node, move |service, process| async move {
-            while writes && service.write(group, 0).await.is_err() {
-                process.sleep(RETRY).await;
-            }
-            loop {
-                match service.ledger(group).await {
-                    Ok(ledger) => return ledger,
-                    Err(_) => process.sleep(RETRY).await,
+    fn read_state_with_retries(
+        &mut self,
+        group: GroupId,
+        node: NodeId,
+        writes: bool,
+    ) -> Task<Ledger> {
+        self.simulation
+            .spawn(node, move |service, process| async move {
+                while writes && service.write(group, 0).await.is_err() {
+                    process.sleep(RETRY).await;
                 }
-            }
-        })
+                loop {
+                    match service.ledger(group).await {
+                        Ok(ledger) => return ledger,
+                        Err(_) => process.sleep(RETRY).await,
+                    }
+                }
+            })
     }
 
     /// Sends no requests until all groups are quiescent, or until the checkers would report a violation. Then checks the
@@ -96,27 +107,45 @@ impl<E: Engine> Cluster<E> {
     fn await_quiescence(&mut self) {
         let groups = self.groups();
         let quiesces = |cluster: &Self, group: &GroupId| {
-            cluster.replicas(*group).values().all(|it| it.resting.is_some())
+            cluster
+                .replicas(*group)
+                .values()
+                .all(|it| it.resting.is_some())
         };
         let may_quiesce = E::CAPABILITIES.leader && self.state.lock().without_heartbeats.is_empty();
         let limit = self.timeout * if may_quiesce { 5 } else { 1 };
-        self.run_until(limit, |cluster| groups.iter().all(|group| quiesces(cluster, group)));
+        self.run_until(limit, |cluster| {
+            groups.iter().all(|group| quiesces(cluster, group))
+        });
         for node in self.simulation.nodes() {
-            let Some(service) = self.simulation.app(node) else { continue };
-            let replicas: Vec<_> =
-                groups.iter().filter_map(|group| self.replicas(*group).remove(&node)).collect();
-            let leading = replicas.iter().filter(|replica| replica.role == Role::Leader).count();
+            let Some(service) = self.simulation.app(node) else {
+                continue;
+            };
+            let replicas: Vec<_> = groups
+                .iter()
+                .filter_map(|group| self.replicas(*group).remove(&node))
+                .collect();
+            let leading = replicas
+                .iter()
+                .filter(|replica| replica.role == Role::Leader)
+                .count();
             let seen = (
                 replicas.len(),
                 leading,
-                replicas.iter().filter(|replica| replica.resting.is_some()).count(),
+                replicas
+                    .iter()
+                    .filter(|replica| replica.resting.is_some())
+                    .count(),
             );
             let status = service.host().status();
             if (status.groups, status.leading, status.resting) != seen {
                 let what = format!(
                     "node {node} has {seen:?} running, leading and quiescent replicas, but reports {status:?}"
                 );
-                self.state.lock().findings.violate(Property::Convergence, what);
+                self.state
+                    .lock()
+                    .findings
+                    .violate(Property::Convergence, what);
             }
         }
         self.fail_on_violation();

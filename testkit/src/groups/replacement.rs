@@ -50,7 +50,13 @@ pub(super) struct Replacement {
 
 impl Replacement {
     pub(super) const fn new(goal: ReplacementGoal, step: Step) -> Self {
-        Self { goal, step, task: None, attempts: 0, placement: None }
+        Self {
+            goal,
+            step,
+            task: None,
+            attempts: 0,
+            placement: None,
+        }
     }
 
     /// Starts the next attempt, unless an attempt is in progress.
@@ -77,13 +83,18 @@ impl Replacement {
                 goal.old
             }
             Step::Leave | Step::Join => {
-                let others = group.placements.keys().filter(|node| ![goal.old, goal.new].contains(node));
+                let others = group
+                    .placements
+                    .keys()
+                    .filter(|node| ![goal.old, goal.new].contains(node));
                 let others: Vec<NodeId> = others.copied().collect();
                 others[self.attempts % others.len()]
             }
         };
         self.task = Some(simulation.spawn(node, move |service, process| async move {
-            let done = process.timeout(STEP_TIME_MAX, service.attempt(goal, step)).await;
+            let done = process
+                .timeout(STEP_TIME_MAX, service.attempt(goal, step))
+                .await;
             if let Some(Err(error)) = &done {
                 process.log(format_args!("{goal:?}: {step:?} fails: {error}"));
                 process.sleep(RETRY).await;
@@ -93,16 +104,27 @@ impl Replacement {
     }
 
     fn complete_step(&mut self, state: &mut ClusterState) {
-        let ReplacementGoal { group, old, new, .. } = self.goal;
+        let ReplacementGoal {
+            group, old, new, ..
+        } = self.goal;
         self.step = match self.step {
             Step::Lose => {
                 state.findings.count("logs lost");
-                state.group(group).placements.extend(self.placement.map(|placement| (old, placement)));
+                state
+                    .group(group)
+                    .placements
+                    .extend(self.placement.map(|placement| (old, placement)));
                 Step::Leave
             }
             Step::Leave => Step::Wipe,
             Step::Wipe => {
-                state.group(group).placements.insert(new, Placement { joins: true, ..Placement::default() });
+                state.group(group).placements.insert(
+                    new,
+                    Placement {
+                        joins: true,
+                        ..Placement::default()
+                    },
+                );
                 Step::Join
             }
             Step::Join | Step::Done => {
@@ -117,7 +139,12 @@ impl<E: Engine> Service<E> {
     /// Returns whether the step is complete.
     async fn attempt(
         &self,
-        ReplacementGoal { group, old, store, new }: ReplacementGoal,
+        ReplacementGoal {
+            group,
+            old,
+            store,
+            new,
+        }: ReplacementGoal,
         step: Step,
     ) -> Result<bool, Error> {
         if matches!(step, Step::Lose | Step::Wipe) {

@@ -36,21 +36,55 @@ impl<E: Engine> Service<E> {
     }
 
     pub(super) fn boot<S: GroupStorage>(
-        Boot { process, storage, transport }: Boot<S>,
+        Boot {
+            process,
+            storage,
+            transport,
+        }: Boot<S>,
         auditor: Auditor,
         host_config: HostConfig,
         config: NodeConfig,
         options: E::Options,
     ) -> Result<Self, StartError> {
-        let quiesces = !auditor.state.lock().without_heartbeats.contains(&process.id());
+        let quiesces = !auditor
+            .state
+            .lock()
+            .without_heartbeats
+            .contains(&process.id());
         let request_deadline = config.request_deadline;
-        let storage = Audited { storage, auditor: auditor.clone() };
-        let builder = process.host_builder("groups", storage, transport).engine::<E>();
-        let host = builder.config(host_config.rests(quiesces)).group_config(config).start()?;
-        let (replicas, stopping, options) = (Shared::default(), Shared::default(), Shared::new(options));
-        let service = Self { host, quiesces, request_deadline, auditor, replicas, stopping, options };
-        let groups: Vec<GroupId> = service.auditor.state.lock().groups.keys().copied().collect();
-        groups.into_iter().try_for_each(|group| service.start(group))?;
+        let storage = Audited {
+            storage,
+            auditor: auditor.clone(),
+        };
+        let builder = process
+            .host_builder("groups", storage, transport)
+            .engine::<E>();
+        let host = builder
+            .config(host_config.rests(quiesces))
+            .group_config(config)
+            .start()?;
+        let (replicas, stopping, options) =
+            (Shared::default(), Shared::default(), Shared::new(options));
+        let service = Self {
+            host,
+            quiesces,
+            request_deadline,
+            auditor,
+            replicas,
+            stopping,
+            options,
+        };
+        let groups: Vec<GroupId> = service
+            .auditor
+            .state
+            .lock()
+            .groups
+            .keys()
+            .copied()
+            .collect();
+        groups
+            .into_iter()
+            .try_for_each(|group| service.start(group))?;
         Ok(service)
     }
 
@@ -71,28 +105,60 @@ impl<E: Engine> Service<E> {
 
     /// Returns whether a released replica is still running.
     pub(super) fn is_stopping(&self, group: GroupId) -> bool {
-        self.stopping.lock().get(&group).is_some_and(|status| status.borrow().stopped.is_none())
+        self.stopping
+            .lock()
+            .get(&group)
+            .is_some_and(|status| status.borrow().stopped.is_none())
     }
 
     /// Starts the replica of a group, if it should run on this host now and is not running.
     pub(super) fn start(&self, group: GroupId) -> Result<(), StartError> {
-        let Auditor { process, state, models } = self.auditor.clone();
-        let (node, initial_members) = (process.id(), state.lock().group(group).initial_members.clone());
+        let Auditor {
+            process,
+            state,
+            models,
+        } = self.auditor.clone();
+        let (node, initial_members) = (
+            process.id(),
+            state.lock().group(group).initial_members.clone(),
+        );
         let placement = state.lock().placement(group, node).copied();
-        let Some(placement) = placement.filter(|placement| placement.start_not_before <= process.now())
+        let Some(placement) =
+            placement.filter(|placement| placement.start_not_before <= process.now())
         else {
             return Ok(());
         };
         if self.replica(group).is_some() {
             return Ok(());
         }
-        let machine = Machine { group, node, ledger: Ledger::default(), state, models };
-        let members = if placement.joins { vec![node] } else { initial_members };
-        let builder = self.host.group(group, members, machine).engine_options(self.options.lock().clone());
-        match if placement.joins { builder.join() } else { builder }.start() {
+        let machine = Machine {
+            group,
+            node,
+            ledger: Ledger::default(),
+            state,
+            models,
+        };
+        let members = if placement.joins {
+            vec![node]
+        } else {
+            initial_members
+        };
+        let builder = self
+            .host
+            .group(group, members, machine)
+            .engine_options(self.options.lock().clone());
+        match if placement.joins {
+            builder.join()
+        } else {
+            builder
+        }
+        .start()
+        {
             Ok(replica) => drop(self.replicas.lock().insert(group, replica)),
             // The previous replica has not stopped yet. The cluster retries at its next poll.
-            Err(error) if RegistrationError::from_start_error(&error) == Some(RegistrationError::InUse) => {}
+            Err(error)
+                if RegistrationError::from_start_error(&error)
+                    == Some(RegistrationError::InUse) => {}
             Err(error) => return Err(error),
         }
         Ok(())
@@ -103,12 +169,21 @@ impl<E: Engine> Clone for Service<E> {
     fn clone(&self) -> Self {
         let (host, auditor) = (self.host.clone(), self.auditor.clone());
         let (replicas, stopping) = (self.replicas.clone(), self.stopping.clone());
-        Self { host, auditor, replicas, stopping, options: self.options.clone(), ..*self }
+        Self {
+            host,
+            auditor,
+            replicas,
+            stopping,
+            options: self.options.clone(),
+            ..*self
+        }
     }
 }
 
 impl<E: Engine> fmt::Debug for Service<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Service").field("process", self.process()).finish_non_exhaustive()
+        f.debug_struct("Service")
+            .field("process", self.process())
+            .finish_non_exhaustive()
     }
 }

@@ -35,18 +35,32 @@ pub fn shrink(
         fails(plan).filter(|failed| failed.law == property)
     });
     let millis = |plan: &Plan| plan.duration.as_millis() as u64;
-    let with_millis = |plan: &Plan, millis| Plan { duration: Duration::from_millis(millis), ..plan.clone() };
+    let with_millis = |plan: &Plan, millis| Plan {
+        duration: Duration::from_millis(millis),
+        ..plan.clone()
+    };
     shrinker.minimize(millis, with_millis);
     remove_groups(&mut shrinker);
-    shrinker.skip_faults(|plan| plan.setup.skip, |plan, skip| changed(plan, |plan| plan.setup.skip = skip));
+    shrinker.skip_faults(
+        |plan| plan.setup.skip,
+        |plan, skip| changed(plan, |plan| plan.setup.skip = skip),
+    );
     for kind in shrinker.plan.faults.clone() {
-        shrinker.attempt(changed(&shrinker.plan, |plan| plan.faults.retain(|other| *other != kind)));
+        shrinker.attempt(changed(&shrinker.plan, |plan| {
+            plan.faults.retain(|other| *other != kind)
+        }));
     }
     for kind in shrinker.plan.group_faults.clone() {
-        shrinker.attempt(changed(&shrinker.plan, |plan| plan.group_faults.retain(|other| *other != kind)));
+        shrinker.attempt(changed(&shrinker.plan, |plan| {
+            plan.group_faults.retain(|other| *other != kind)
+        }));
     }
     shrinker.minimize(millis, with_millis);
-    Shrunk { plan: shrinker.plan, failed: shrinker.failure, runs: shrinker.runs }
+    Shrunk {
+        plan: shrinker.plan,
+        failed: shrinker.failure,
+        runs: shrinker.runs,
+    }
 }
 
 /// Removes half of the groups at a time, then ever smaller blocks of groups. At least 1 group remains.

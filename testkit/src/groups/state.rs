@@ -58,13 +58,23 @@ impl ClusterState {
         let without_heartbeats = plan.restless.iter().copied().collect();
         let applies_ahead = plan.config.apply_ahead_bytes_max > 0;
         let findings = Findings::new(plan.watched_by);
-        let mut state = Self { applies_ahead, findings, without_heartbeats, ..Self::default() };
-        plan.groups.iter().for_each(|(group, members)| state.bootstrap(*group, members.clone()));
+        let mut state = Self {
+            applies_ahead,
+            findings,
+            without_heartbeats,
+            ..Self::default()
+        };
+        plan.groups
+            .iter()
+            .for_each(|(group, members)| state.bootstrap(*group, members.clone()));
         state
     }
 
     pub(super) fn bootstrap(&mut self, group: GroupId, initial_members: Vec<NodeId>) {
-        let placements = initial_members.iter().map(|node| (*node, Placement::default())).collect();
+        let placements = initial_members
+            .iter()
+            .map(|node| (*node, Placement::default()))
+            .collect();
         self.groups.insert(
             group,
             Group {
@@ -77,17 +87,24 @@ impl ClusterState {
     }
 
     pub(super) fn group(&mut self, group: GroupId) -> &mut Group {
-        self.groups.get_mut(&group).unwrap_or_else(|| panic!("the plan has no group {group}"))
+        self.groups
+            .get_mut(&group)
+            .unwrap_or_else(|| panic!("the plan has no group {group}"))
     }
 
     pub(super) fn placement(&mut self, group: GroupId, node: NodeId) -> Option<&mut Placement> {
         self.groups.get_mut(&group)?.placements.get_mut(&node)
     }
 
-    pub(super) fn violate_all(&mut self, group: GroupId, violations: impl IntoIterator<Item = Violation>) {
+    pub(super) fn violate_all(
+        &mut self,
+        group: GroupId,
+        violations: impl IntoIterator<Item = Violation>,
+    ) {
         let is_first = self.findings.violations().is_empty();
         for (property, what) in violations {
-            self.findings.violate(property, format_args!("in group {group}, {what}"));
+            self.findings
+                .violate(property, format_args!("in group {group}, {what}"));
         }
         if is_first && !self.findings.violations().is_empty() {
             self.violation_group = Some(group);

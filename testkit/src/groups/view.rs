@@ -25,8 +25,20 @@ pub struct ReplicaView {
 
 impl ReplicaView {
     pub(super) const fn of(status: &Status, resting: Option<Generation>) -> Self {
-        let Status { role, generation, leader, commit, .. } = *status;
-        Self { role, generation, leader, commit, resting }
+        let Status {
+            role,
+            generation,
+            leader,
+            commit,
+            ..
+        } = *status;
+        Self {
+            role,
+            generation,
+            leader,
+            commit,
+            resting,
+        }
     }
 }
 
@@ -63,7 +75,11 @@ impl ActiveFaults {
 
     /// Returns the members that are connected to `node` in both directions, including `node`.
     pub(super) fn connected(&self, node: NodeId) -> Vec<NodeId> {
-        self.members.keys().copied().filter(|it| self.reaches(node, *it) && self.reaches(*it, node)).collect()
+        self.members
+            .keys()
+            .copied()
+            .filter(|it| self.reaches(node, *it) && self.reaches(*it, node))
+            .collect()
     }
 
     pub(super) fn is_quorum(&self, nodes: &[NodeId]) -> bool {
@@ -73,18 +89,30 @@ impl ActiveFaults {
     /// Returns the largest quorum whose members are all connected to each other.
     pub(super) fn clique(&self) -> Option<Vec<NodeId>> {
         let subsets = (0..1_u32 << self.members.len()).map(|bits| {
-            let chosen = self.members.keys().enumerate().filter(|(at, _)| bits >> at & 1 == 1);
+            let chosen = self
+                .members
+                .keys()
+                .enumerate()
+                .filter(|(at, _)| bits >> at & 1 == 1);
             chosen.map(|(_, node)| *node).collect::<Vec<_>>()
         });
-        let is_clique = |nodes: &[NodeId]| nodes.iter().all(|a| nodes.iter().all(|b| self.reaches(*a, *b)));
-        subsets.filter(|nodes| self.is_quorum(nodes) && is_clique(nodes)).max_by_key(Vec::len)
+        let is_clique = |nodes: &[NodeId]| {
+            nodes
+                .iter()
+                .all(|a| nodes.iter().all(|b| self.reaches(*a, *b)))
+        };
+        subsets
+            .filter(|nodes| self.is_quorum(nodes) && is_clique(nodes))
+            .max_by_key(Vec::len)
     }
 
     /// Returns whether no frame passes between `nodes` and the other members.
     pub(super) fn is_isolated(&self, nodes: &[NodeId]) -> bool {
         let mut others = self.members.keys().filter(|other| !nodes.contains(other));
         others.all(|other| {
-            nodes.iter().all(|node| !self.reaches(*other, *node) && !self.reaches(*node, *other))
+            nodes
+                .iter()
+                .all(|node| !self.reaches(*other, *node) && !self.reaches(*node, *other))
         })
     }
 }
@@ -100,7 +128,9 @@ pub(super) struct View {
 
 impl fmt::Display for View {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.replicas.iter().try_for_each(|(node, replica)| write!(f, "\n  node {node}: {replica:?}"))?;
+        self.replicas
+            .iter()
+            .try_for_each(|(node, replica)| write!(f, "\n  node {node}: {replica:?}"))?;
         write!(f, "\n  {:?}", self.faults)
     }
 }

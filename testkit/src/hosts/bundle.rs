@@ -12,24 +12,44 @@ const UNUSED_GROUP: GroupId = GroupId(u32::MAX);
 
 /// Returns the groups that `frame` contains a message for.
 pub(super) fn groups(frame: &Frame) -> Vec<GroupId> {
-    addresses(frame).map_or_else(|| vec![GroupId::ZERO], |found| found.iter().map(|it| it.0).collect())
+    addresses(frame).map_or_else(
+        || vec![GroupId::ZERO],
+        |found| found.iter().map(|it| it.0).collect(),
+    )
 }
 
 /// Describes a frame of a host for a recording: the groups of a bundle, or the message of group 0.
 pub(crate) fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusive<Index>>) {
-    let Some(addresses) = addresses(&frame) else { return node::describe::<M>(frame) };
+    let Some(addresses) = addresses(&frame) else {
+        return node::describe::<M>(frame);
+    };
     let groups: BTreeSet<u32> = addresses.iter().map(|(group, _)| group.0).collect();
-    (format!("Bundle {{ groups: {:?}, bytes: {} }}", Vec::from_iter(groups), frame.len()), None)
+    (
+        format!(
+            "Bundle {{ groups: {:?}, bytes: {} }}",
+            Vec::from_iter(groups),
+            frame.len()
+        ),
+        None,
+    )
 }
 
 /// Removes the messages for `group` from a frame, by readdressing them. Host-level items about the group stay. Returns `None` if nothing is left.
 pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
-    let Some(addresses) = addresses(&frame) else { return (group != GroupId::ZERO).then_some(frame) };
+    let Some(addresses) = addresses(&frame) else {
+        return (group != GroupId::ZERO).then_some(frame);
+    };
     let mut head = frame.head.to_vec();
-    for (_, offset) in addresses.into_iter().filter(|(addressee, _)| *addressee == group) {
+    for (_, offset) in addresses
+        .into_iter()
+        .filter(|(addressee, _)| *addressee == group)
+    {
         head[offset..offset + 4].copy_from_slice(&UNUSED_GROUP.0.to_le_bytes());
     }
-    Some(Frame { head: head.into(), body: frame.body })
+    Some(Frame {
+        head: head.into(),
+        body: frame.body,
+    })
 }
 
 /// Returns the group of each message in a bundle, with the offset of the group number in the head. Returns `None` for a frame of group 0,
@@ -45,7 +65,11 @@ fn addresses(frame: &Frame) -> Option<Vec<(GroupId, usize)>> {
                 found.push((GroupId(rest.get_u32_le()), offset));
                 let head_bytes = rest.get_u32_le();
                 rest.advance(head_bytes as usize);
-                if kind == 1 { rest.get_u32_le() as usize } else { 0 }
+                if kind == 1 {
+                    rest.get_u32_le() as usize
+                } else {
+                    0
+                }
             }
             // A host heartbeat.
             3 => 3 * 8 + 1,

@@ -44,7 +44,13 @@ impl SimulatedClock {
     ) -> Self {
         let drift_max = drift_ppm_max.min(MILLION as u64 / 2);
         let rate = MILLION - u128::from(drift_max) + u128::from(rng.between(0, 2 * drift_max));
-        Self { scheduler, wall, poll_state, start: Time(rng.below(1 << 50)), rate }
+        Self {
+            scheduler,
+            wall,
+            poll_state,
+            start: Time(rng.below(1 << 50)),
+            rate,
+        }
     }
 
     /// Returns the earliest true time at which this clock reads `deadline`.
@@ -76,13 +82,18 @@ impl Clock for SimulatedClock {
     }
 
     fn timer(&self) -> Box<dyn Timer> {
-        Box::new(SimulatedTimer { clock: self.clone(), slot: None })
+        Box::new(SimulatedTimer {
+            clock: self.clone(),
+            slot: None,
+        })
     }
 }
 
 impl fmt::Debug for SimulatedClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SimulatedClock").field("pace", &self.rate).finish_non_exhaustive()
+        f.debug_struct("SimulatedClock")
+            .field("pace", &self.rate)
+            .finish_non_exhaustive()
     }
 }
 
@@ -94,7 +105,10 @@ struct SimulatedTimer {
 impl SimulatedTimer {
     fn cancel(&mut self) {
         // The waker is dropped after the lock is released, because it may be the last reference to a task that owns timers.
-        let _waker = self.slot.take().and_then(|slot| self.clock.scheduler.lock().queue.cancel(slot));
+        let _waker = self
+            .slot
+            .take()
+            .and_then(|slot| self.clock.scheduler.lock().queue.cancel(slot));
     }
 }
 
@@ -105,7 +119,10 @@ impl Timer for SimulatedTimer {
             return Poll::Ready(());
         }
         if deadline != Time::MAX {
-            let (at, wake) = (self.clock.true_time(deadline), Event::Wake(cx.waker().clone()));
+            let (at, wake) = (
+                self.clock.true_time(deadline),
+                Event::Wake(cx.waker().clone()),
+            );
             self.slot = Some(self.clock.scheduler.lock().queue.schedule_at(at, wake));
         }
         Poll::Pending

@@ -77,13 +77,28 @@ impl Wake for StorageWaker {
 
 impl<S> SlowStorage<S> {
     pub(super) fn new(storage: S, process: Process, latency: DiskLatency) -> Self {
-        let waker = Arc::new(StorageWaker { is_woken: AtomicBool::new(true), task: Shared::default() });
+        let waker = Arc::new(StorageWaker {
+            is_woken: AtomicBool::new(true),
+            task: Shared::default(),
+        });
         let rng = process.random("disk");
-        Self { storage, process, latency, rng, waker, due: None, retry: Duration::ZERO }
+        Self {
+            storage,
+            process,
+            latency,
+            rng,
+            waker,
+            due: None,
+            retry: Duration::ZERO,
+        }
     }
 
     fn wake_at(&self, at: Duration) {
-        self.process.scheduler.lock().queue.schedule_at(at, Event::Wake(self.waker.clone().into()));
+        self.process
+            .scheduler
+            .lock()
+            .queue
+            .schedule_at(at, Event::Wake(self.waker.clone().into()));
     }
 }
 
@@ -110,16 +125,32 @@ impl<S: GroupStorage> GroupStorage for SlowStorage<S> {
         self.storage.remove(group)
     }
 
-    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
+    fn poll_work(
+        &mut self,
+        cx: &mut Context<'_>,
+        overdue: &mut Vec<GroupId>,
+    ) -> Result<(), StorageError> {
         *self.waker.task.lock() = Some(cx.waker().clone());
         if !self.waker.is_woken.swap(false, Ordering::Relaxed) {
             return Ok(());
         }
-        let (now, DiskState { stalled_until, had_fault, .. }) =
-            (self.process.now(), *self.process.disk_state.lock());
-        let due = self.due.unwrap_or_else(|| now + self.latency.draw(&mut self.rng));
+        let (
+            now,
+            DiskState {
+                stalled_until,
+                had_fault,
+                ..
+            },
+        ) = (self.process.now(), *self.process.disk_state.lock());
+        let due = self
+            .due
+            .unwrap_or_else(|| now + self.latency.draw(&mut self.rng));
         // A stall is rechecked at intervals, because the recovery phase may end it early.
-        let due = if due <= now { due.max(stalled_until.min(now + RETRY)) } else { due };
+        let due = if due <= now {
+            due.max(stalled_until.min(now + RETRY))
+        } else {
+            due
+        };
         if now < due {
             if self.due.replace(due) != Some(due) {
                 self.wake_at(due);
@@ -132,13 +163,17 @@ impl<S: GroupStorage> GroupStorage for SlowStorage<S> {
             self.wake_at(self.retry);
         }
         let waker = Waker::from(self.waker.clone());
-        let worked = self.storage.poll_work(&mut Context::from_waker(&waker), overdue);
+        let worked = self
+            .storage
+            .poll_work(&mut Context::from_waker(&waker), overdue);
         worked.inspect_err(|error| self.process.exit(error))
     }
 }
 
 impl<S> fmt::Debug for SlowStorage<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SlowStorage").field("due", &self.due).finish_non_exhaustive()
+        f.debug_struct("SlowStorage")
+            .field("due", &self.due)
+            .finish_non_exhaustive()
     }
 }

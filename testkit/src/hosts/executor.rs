@@ -53,9 +53,13 @@ impl Executor {
     pub(super) fn new(poll_state: Shared<PollState>) -> Self {
         install_panic_hook();
         let state_on_park = poll_state.clone();
-        let runtime =
-            Builder::new_current_thread().on_thread_park(move || state_on_park.lock().end()).build();
-        Self { runtime: runtime.expect("a runtime without drivers needs no system resources"), poll_state }
+        let runtime = Builder::new_current_thread()
+            .on_thread_park(move || state_on_park.lock().end())
+            .build();
+        Self {
+            runtime: runtime.expect("a runtime without drivers needs no system resources"),
+            poll_state,
+        }
     }
 
     pub(super) fn handle(&self) -> &Handle {
@@ -80,7 +84,11 @@ impl Executor {
         self.runtime.block_on(poll_fn(|cx| {
             let mut poll_state = self.poll_state.lock();
             poll_state.simulator = Some(cx.waker().clone());
-            if poll_state.is_over { Poll::Ready(()) } else { Poll::Pending }
+            if poll_state.is_over {
+                Poll::Ready(())
+            } else {
+                Poll::Pending
+            }
         }));
         if let Some(message) = PANIC.take() {
             return Err(message);

@@ -22,8 +22,12 @@ const CRASH_WAIT_MAX: Duration = Duration::from_millis(500);
 /// Approximate number of disk operations in a segment rotation plus a snapshot.
 const CRASH_OPERATIONS_MAX: u64 = 24;
 const WALL_JUMP_MILLIS_MAX: [u64; 3] = [2_000, 60_000, 400 * 86_400_000];
-const DISK_ERRORS: [DiskFault; 4] =
-    [DiskFault::Error, DiskFault::Full, DiskFault::FailedRead, DiskFault::ShortWrite];
+const DISK_ERRORS: [DiskFault; 4] = [
+    DiskFault::Error,
+    DiskFault::Full,
+    DiskFault::FailedRead,
+    DiskFault::ShortWrite,
+];
 
 /// A kind of fault. The simulator draws the affected machines and the duration.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -110,15 +114,30 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Cuts the power of a machine during the disk operation that follows the next `operations` operations, or after 500 ms at the latest.
     pub fn crash_amid_writes(&mut self, node: impl Into<NodeId>, operations: u64) {
-        self.schedule_crash(node.into(), operations, PendingCrash { end: End::PowerLoss, down_for: None });
-    }
-
-    /// Works like [`crash_amid_writes`](Self::crash_amid_writes), and restarts the process after `down_for`.
-    pub fn crash_amid_writes_for(&mut self, node: impl Into<NodeId>, operations: u64, down_for: Duration) {
         self.schedule_crash(
             node.into(),
             operations,
-            PendingCrash { end: End::PowerLoss, down_for: Some(down_for) },
+            PendingCrash {
+                end: End::PowerLoss,
+                down_for: None,
+            },
+        );
+    }
+
+    /// Works like [`crash_amid_writes`](Self::crash_amid_writes), and restarts the process after `down_for`.
+    pub fn crash_amid_writes_for(
+        &mut self,
+        node: impl Into<NodeId>,
+        operations: u64,
+        down_for: Duration,
+    ) {
+        self.schedule_crash(
+            node.into(),
+            operations,
+            PendingCrash {
+                end: End::PowerLoss,
+                down_for: Some(down_for),
+            },
         );
     }
 
@@ -147,7 +166,10 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     /// Drops all frames from and to a machine.
     pub fn isolate(&mut self, node: impl Into<NodeId>) {
         let node = node.into();
-        self.nodes().into_iter().filter(|other| *other != node).for_each(|other| self.sever(node, other));
+        self.nodes()
+            .into_iter()
+            .filter(|other| *other != node)
+            .for_each(|other| self.sever(node, other));
     }
 
     /// Ends all cuts.
@@ -170,7 +192,11 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     /// Stalls a disk: it completes no write for `duration`.
     pub fn stall_disk(&mut self, node: impl Into<NodeId>, duration: Duration) {
         let (node, until) = (node.into(), self.now().saturating_add(duration));
-        self.log_event(Kind::Fault, node, format_args!("the disk of node {node} stalls for {duration:?}"));
+        self.log_event(
+            Kind::Fault,
+            node,
+            format_args!("the disk of node {node} stalls for {duration:?}"),
+        );
         self.machine(node).disk_state.lock().stalled_until = until;
     }
 
@@ -180,7 +206,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         self.log_event(
             Kind::Fault,
             node,
-            format_args!("the wall clock of node {node} is {skew_millis} ms ahead, and states {bound:?}"),
+            format_args!(
+                "the wall clock of node {node} is {skew_millis} ms ahead, and states {bound:?}"
+            ),
         );
         *self.machine(node).wall.lock() = WallClock { skew_millis, bound };
     }
@@ -210,33 +238,54 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     fn schedule_crash(&mut self, node: NodeId, operations: u64, pending_crash: PendingCrash) {
         let machine = self.machine(node);
-        let Some(running) = &mut machine.running else { return };
+        let Some(running) = &mut machine.running else {
+            return;
+        };
         running.pending_crash = Some(pending_crash);
         machine.disk_state.lock().has_pending_crash = true;
         machine.installation.let_power_fail_after(operations);
         let incarnation = machine.starts;
-        self.scheduler.lock().queue.schedule_in(CRASH_WAIT_MAX, Event::CrashTimeout { node, incarnation });
+        self.scheduler
+            .lock()
+            .queue
+            .schedule_in(CRASH_WAIT_MAX, Event::CrashTimeout { node, incarnation });
     }
 
     fn inject_disk_fault_until(&mut self, node: NodeId, fault: DiskFault, until: Duration) -> bool {
         self.log_event(
             Kind::Fault,
             node,
-            format_args!("the disk of node {node} has a fault: {fault:?}{}", until_when(until)),
+            format_args!(
+                "the disk of node {node} has a fault: {fault:?}{}",
+                until_when(until)
+            ),
         );
-        self.scheduler.lock().queue.schedule_at(until, Event::DiskFaultEnd(node));
+        self.scheduler
+            .lock()
+            .queue
+            .schedule_at(until, Event::DiskFaultEnd(node));
         let mut rng = Random::new(self.rng.next());
         let machine = self.machine(node);
         let mut disk_state = machine.disk_state.lock();
-        (disk_state.had_fault, disk_state.faulty_until) = (true, disk_state.faulty_until.max(until));
+        (disk_state.had_fault, disk_state.faulty_until) =
+            (true, disk_state.faulty_until.max(until));
         machine.installation.inject(fault, &mut rng)
     }
 
     fn pause_until(&mut self, node: NodeId, until: Duration) {
-        let Some(running) = &mut self.machine(node).running else { return };
+        let Some(running) = &mut self.machine(node).running else {
+            return;
+        };
         running.paused_until = until;
-        self.log_event(Kind::Pause, node, format_args!("node {node} is paused{}", until_when(until)));
-        self.scheduler.lock().queue.schedule_at(until, Event::PauseEnd);
+        self.log_event(
+            Kind::Pause,
+            node,
+            format_args!("node {node} is paused{}", until_when(until)),
+        );
+        self.scheduler
+            .lock()
+            .queue
+            .schedule_at(until, Event::PauseEnd);
     }
 
     fn cut_until(&mut self, links: &[DirectedLink], until: Duration) {
@@ -244,15 +293,25 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             self.log_event(
                 Kind::Partition,
                 None,
-                format_args!("cut links: {}{}", partition::describe(links), until_when(until)),
+                format_args!(
+                    "cut links: {}{}",
+                    partition::describe(links),
+                    until_when(until)
+                ),
             );
         }
-        links.iter().for_each(|(from, to)| self.sockets.lock().cut(*from, *to, until));
+        links
+            .iter()
+            .for_each(|(from, to)| self.sockets.lock().cut(*from, *to, until));
     }
 }
 
 fn until_when(until: Duration) -> String {
-    if until == Duration::MAX { String::new() } else { format!(" until {:.6} s", until.as_secs_f64()) }
+    if until == Duration::MAX {
+        String::new()
+    } else {
+        format!(" until {:.6} s", until.as_secs_f64())
+    }
 }
 
 /// Random faults. Each fault ends by itself, within [`Setup::fault_duration_max`](super::Setup::fault_duration_max).
@@ -264,7 +323,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             let wait = draw_interval(&mut self.rng, gap, Resolution::Nanos);
             self.run_for(wait.min(end.saturating_sub(self.now())));
             let fault = self.rng.pick(kinds);
-            if let Some(fault) = fault.filter(|_| self.now() < end && self.scheduler.lock().faults.admit()) {
+            if let Some(fault) =
+                fault.filter(|_| self.now() < end && self.scheduler.lock().faults.admit())
+            {
                 self.inject(*fault);
             }
         }
@@ -301,7 +362,12 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             }
             Fault::Pause => self.pause_until(node, until),
             Fault::Partition | Fault::Cut => {
-                let links = partition::around(node, &self.nodes(), fault == Fault::Partition, &mut self.rng);
+                let links = partition::around(
+                    node,
+                    &self.nodes(),
+                    fault == Fault::Partition,
+                    &mut self.rng,
+                );
                 self.cut_until(&links, until);
             }
             Fault::Storm => self.inject_network_burst(until),
@@ -309,13 +375,19 @@ impl<A: Clone + Send + 'static> Simulation<A> {
                 let error = self.rng.choose(DISK_ERRORS);
                 self.inject_disk_fault_until(node, error, until);
             }
-            Fault::DiskFull => drop(self.inject_disk_fault_until(node, DiskFault::StaysFull, until)),
+            Fault::DiskFull => {
+                drop(self.inject_disk_fault_until(node, DiskFault::StaysFull, until))
+            }
             Fault::DiskStall => self.stall_disk(node, duration),
             Fault::WallJump => {
                 let limit = self.rng.choose(WALL_JUMP_MILLIS_MAX);
-                let skew_millis = self.rng.between(0, 2 * limit).cast_signed() - limit.cast_signed();
+                let skew_millis =
+                    self.rng.between(0, 2 * limit).cast_signed() - limit.cast_signed();
                 self.set_wall(node, skew_millis, None);
-                self.scheduler.lock().queue.schedule_at(until, Event::WallJumpEnd(node));
+                self.scheduler
+                    .lock()
+                    .queue
+                    .schedule_at(until, Event::WallJumpEnd(node));
             }
         }
     }
@@ -327,9 +399,20 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         if self.rng.one_in(4) {
             return self.end(node, end, Some(down_for));
         }
-        let limit = if self.rng.one_in(2) { 2 } else { CRASH_OPERATIONS_MAX };
+        let limit = if self.rng.one_in(2) {
+            2
+        } else {
+            CRASH_OPERATIONS_MAX
+        };
         let operations = self.rng.below(limit);
-        self.schedule_crash(node, operations, PendingCrash { end, down_for: Some(down_for) });
+        self.schedule_crash(
+            node,
+            operations,
+            PendingCrash {
+                end,
+                down_for: Some(down_for),
+            },
+        );
     }
 
     fn inject_network_burst(&mut self, until: Duration) {
@@ -338,8 +421,17 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let (lost_one_in, doubled_one_in, late_one_in) = (odds(), odds(), odds());
         let delay = Duration::ZERO..=skewed(rng, Duration::from_millis(100));
         let lateness_max = self.setup.fault_duration_max;
-        let burst = NetworkFaults { delay, lost_one_in, doubled_one_in, late_one_in, lateness_max };
+        let burst = NetworkFaults {
+            delay,
+            lost_one_in,
+            doubled_one_in,
+            late_one_in,
+            lateness_max,
+        };
         self.log(format_args!("{burst:?}{}", until_when(until)));
-        self.sockets.lock().network.set_temporary_model(burst.link_model(), until);
+        self.sockets
+            .lock()
+            .network
+            .set_temporary_model(burst.link_model(), until);
     }
 }

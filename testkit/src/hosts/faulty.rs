@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use consensus_api::{
     Batch, DiskSpace, Frame, GroupId, GroupStorage, Identity, Lane, LogRemoval, LogStorage, NodeId,
-    Recovered, RecoveredGroups, SendError, SnapshotStorage, StorageError, Transport, TransportError,
-    TransportEvent, WriteSeq,
+    Recovered, RecoveredGroups, SendError, SnapshotStorage, StorageError, Transport,
+    TransportError, TransportEvent, WriteSeq,
 };
 
 use super::network::SimulatedTransport;
@@ -25,7 +25,11 @@ pub struct Faulty<T> {
 impl ReplicaFaults {
     /// Wraps the storage or the transport of a host, so that these faults apply to it.
     pub fn wrap<T>(&self, process: &Process, inner: T) -> Faulty<T> {
-        Faulty { inner, process: process.clone(), replica_faults: self.clone() }
+        Faulty {
+            inner,
+            process: process.clone(),
+            replica_faults: self.clone(),
+        }
     }
 
     fn with_work(&self, node: NodeId, change: impl FnOnce(&mut PendingWork)) {
@@ -54,20 +58,33 @@ impl<S: GroupStorage> GroupStorage for Faulty<S> {
 
     fn log(&mut self, group: GroupId) -> Result<Self::Log, StorageError> {
         let mut state = self.replica_faults.0.lock();
-        if state.fault_end(ReplicaFault::Absent, &self.process, group).is_some() {
+        if state
+            .fault_end(ReplicaFault::Absent, &self.process, group)
+            .is_some()
+        {
             state.counts.refused_starts += u64::from(self.inner.groups().contains(&group));
             return Err(StorageError::Unsupported {
                 what: "opening this log while the simulator injects `ReplicaFault::Absent`",
             });
         }
         state.replay(&self.process, group);
-        let log = self.replica_faults.wrap(&self.process, self.inner.log(group)?);
-        Ok(FaultyLog { log, group, awaited: None, wakes_at: Duration::ZERO })
+        let log = self
+            .replica_faults
+            .wrap(&self.process, self.inner.log(group)?);
+        Ok(FaultyLog {
+            log,
+            group,
+            awaited: None,
+            wakes_at: Duration::ZERO,
+        })
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
-        let (replica_faults, node, removal) =
-            (self.replica_faults.clone(), self.process.id(), self.inner.remove(group));
+        let (replica_faults, node, removal) = (
+            self.replica_faults.clone(),
+            self.process.id(),
+            self.inner.remove(group),
+        );
         replica_faults.0.lock().keep_last_frames(node, group);
         replica_faults.with_work(node, |work| {
             work.writing.retain(|other| *other != group);
@@ -80,7 +97,11 @@ impl<S: GroupStorage> GroupStorage for Faulty<S> {
         })
     }
 
-    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
+    fn poll_work(
+        &mut self,
+        cx: &mut Context<'_>,
+        overdue: &mut Vec<GroupId>,
+    ) -> Result<(), StorageError> {
         self.inner.poll_work(cx, overdue)
     }
 }
@@ -108,7 +129,11 @@ impl<L: LogStorage> LogStorage for FaultyLog<L> {
     }
 
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
-        let Faulty { inner, process, replica_faults } = &mut self.log;
+        let Faulty {
+            inner,
+            process,
+            replica_faults,
+        } = &mut self.log;
         if !batch.is_lazy() && self.awaited.replace(seq).is_none() {
             replica_faults.with_work(process.id(), |work| work.writing.push(self.group));
         }
@@ -116,18 +141,36 @@ impl<L: LogStorage> LogStorage for FaultyLog<L> {
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
-        let Faulty { inner, process, replica_faults } = &mut self.log;
-        let stalled_until = replica_faults.0.lock().fault_end(ReplicaFault::Stalled, process, self.group);
+        let Faulty {
+            inner,
+            process,
+            replica_faults,
+        } = &mut self.log;
+        let stalled_until =
+            replica_faults
+                .0
+                .lock()
+                .fault_end(ReplicaFault::Stalled, process, self.group);
         if let Some(until) = stalled_until {
             replica_faults.0.lock().counts.stalled_writes += u64::from(self.awaited.is_some());
             if std::mem::replace(&mut self.wakes_at, until) != until {
-                process.scheduler.lock().queue.schedule_at(until, Event::Wake(cx.waker().clone()));
+                process
+                    .scheduler
+                    .lock()
+                    .queue
+                    .schedule_at(until, Event::Wake(cx.waker().clone()));
             }
             return Poll::Pending;
         }
         let durable = ready!(inner.poll_durable(cx))?;
-        if self.awaited.take_if(|awaited| *awaited <= durable).is_some() {
-            replica_faults.with_work(process.id(), |work| work.writing.retain(|other| *other != self.group));
+        if self
+            .awaited
+            .take_if(|awaited| *awaited <= durable)
+            .is_some()
+        {
+            replica_faults.with_work(process.id(), |work| {
+                work.writing.retain(|other| *other != self.group)
+            });
         }
         Poll::Ready(Ok(durable))
     }
@@ -157,8 +200,15 @@ impl Transport for Faulty<SimulatedTransport> {
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         loop {
             let arrival = ready!(self.inner.poll_arrival(cx));
-            let TransportEvent::Frame { from, frame } = arrival else { return Poll::Ready(arrival) };
-            if let Some(frame) = self.replica_faults.0.lock().admit(from, &self.process, frame) {
+            let TransportEvent::Frame { from, frame } = arrival else {
+                return Poll::Ready(arrival);
+            };
+            if let Some(frame) = self
+                .replica_faults
+                .0
+                .lock()
+                .admit(from, &self.process, frame)
+            {
                 return Poll::Ready(TransportEvent::Frame { from, frame });
             }
         }

@@ -20,8 +20,12 @@ pub enum Health {
 impl<A: Clone + Send + 'static> Simulation<A> {
     /// Returns the current fault state of a machine.
     pub fn health(&self, node: impl Into<NodeId>) -> Health {
-        let Some(machine) = self.machines.get(&node.into()) else { return Health::Down };
-        let Some(running) = &machine.running else { return Health::Down };
+        let Some(machine) = self.machines.get(&node.into()) else {
+            return Health::Down;
+        };
+        let Some(running) = &machine.running else {
+            return Health::Down;
+        };
         let (now, disk) = (self.now(), *machine.disk_state.lock());
         let is_disk_bad = now < disk.faulty_until.max(disk.stalled_until) || disk.has_pending_crash;
         if now < running.paused_until {

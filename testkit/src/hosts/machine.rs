@@ -66,7 +66,11 @@ where
         setup: &Setup,
     ) -> Result<Starting<A>, StorageError> {
         let storage = SlowStorage::new(self.disk.open()?, process.clone(), setup.disk_latency());
-        Ok(Box::pin((self.program)(Boot { process, storage, transport })))
+        Ok(Box::pin((self.program)(Boot {
+            process,
+            storage,
+            transport,
+        })))
     }
 
     fn let_power_fail_after(&mut self, operations: u64) {
@@ -134,10 +138,20 @@ pub(super) struct Machine<A> {
 }
 
 impl<A> Machine<A> {
-    pub(super) fn new(installation: Box<dyn Installation<A>>, setup: &Setup, rng: &mut Random) -> Self {
-        let skew_max = setup.wall_skew_max.min(setup.wall_bound.unwrap_or(Duration::MAX)).as_millis() as u64;
+    pub(super) fn new(
+        installation: Box<dyn Installation<A>>,
+        setup: &Setup,
+        rng: &mut Random,
+    ) -> Self {
+        let skew_max = setup
+            .wall_skew_max
+            .min(setup.wall_bound.unwrap_or(Duration::MAX))
+            .as_millis() as u64;
         let skew_millis = rng.between(0, 2 * skew_max).cast_signed() - skew_max.cast_signed();
-        let normal_wall = WallClock { skew_millis, bound: setup.wall_bound };
+        let normal_wall = WallClock {
+            skew_millis,
+            bound: setup.wall_bound,
+        };
         let (disk_state, wall) = (Shared::default(), Shared::new(normal_wall));
         Self {
             installation,
@@ -152,6 +166,8 @@ impl<A> Machine<A> {
 
     /// Returns the running process, unless it is paused.
     pub(super) fn unpaused(&self, now: Duration) -> Option<&Running<A>> {
-        self.running.as_ref().filter(|running| running.paused_until <= now)
+        self.running
+            .as_ref()
+            .filter(|running| running.paused_until <= now)
     }
 }

@@ -52,6 +52,6 @@ pub use crate::kernel::disk::DiskFault;
 // Released names.
 #[doc(hidden)]
 pub use self::{
-    Faulty as Hindered, FaultyLog as HinderedLog, NetworkFaults as Weather, ReplicaFault as Hindrance,
-    ReplicaFaultCounts as Tally, ReplicaFaults as Hindrances,
+    Faulty as Hindered, FaultyLog as HinderedLog, NetworkFaults as Weather,
+    ReplicaFault as Hindrance, ReplicaFaultCounts as Tally, ReplicaFaults as Hindrances,
 };

@@ -5,7 +5,9 @@ use std::fmt;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
-use consensus_api::{Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent};
+use consensus_api::{
+    Frame, Identity, Lane, NodeId, SendError, Transport, TransportError, TransportEvent,
+};
 
 use super::scheduler::{Event, Scheduler};
 use crate::kernel::delay::skewed;
@@ -61,12 +63,24 @@ pub(super) struct Sockets {
 impl Sockets {
     pub(super) fn new(scheduler: Shared<Scheduler>, nodes: &[NodeId], network: Network) -> Self {
         let links = links_where(nodes, |_, _| true);
-        let connections = links.into_iter().map(|link| (link, Connection::Untried)).collect();
-        Self { scheduler, network, ports: BTreeMap::new(), connections, is_partitioned: false }
+        let connections = links
+            .into_iter()
+            .map(|link| (link, Connection::Untried))
+            .collect();
+        Self {
+            scheduler,
+            network,
+            ports: BTreeMap::new(),
+            connections,
+            is_partitioned: false,
+        }
     }
 
     pub(super) const fn traffic(&self) -> Traffic {
-        Traffic { frames: self.network.counts.sent, bytes: self.network.bytes_sent }
+        Traffic {
+            frames: self.network.counts.sent,
+            bytes: self.network.bytes_sent,
+        }
     }
 
     fn now(&self) -> Duration {
@@ -75,30 +89,61 @@ impl Sockets {
 
     /// Schedules a probe of each selected link, at a random time within `delay_max`.
     fn probe_links(&mut self, selects: impl Fn(NodeId, NodeId) -> bool, delay_max: Duration) {
-        let links: Vec<_> =
-            self.connections.keys().copied().filter(|(from, to)| selects(*from, *to)).collect();
+        let links: Vec<_> = self
+            .connections
+            .keys()
+            .copied()
+            .filter(|(from, to)| selects(*from, *to))
+            .collect();
         for (from, to) in links {
             self.schedule_probe(from, to, self.now(), delay_max);
         }
     }
 
-    fn schedule_probe(&mut self, from: NodeId, to: NodeId, earliest: Duration, delay_max: Duration) {
+    fn schedule_probe(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        earliest: Duration,
+        delay_max: Duration,
+    ) {
         let due = earliest.saturating_add(skewed(&mut self.network.random, delay_max));
-        self.scheduler.lock().queue.schedule_at(due, Event::Probe { from, to });
+        self.scheduler
+            .lock()
+            .queue
+            .schedule_at(due, Event::Probe { from, to });
     }
 
     fn open_port(&mut self, node: NodeId, incarnation: u64) {
-        self.ports.insert(node, Port { incarnation, inbox: VecDeque::new(), waker: None });
+        self.ports.insert(
+            node,
+            Port {
+                incarnation,
+                inbox: VecDeque::new(),
+                waker: None,
+            },
+        );
         self.probe_links(|from, to| from == node || to == node, CONNECT_DELAY_MAX);
     }
 
     /// Closes the sockets of a process. If `is_silent`, as after a power loss, the peers get no reset and must time out.
     pub(super) fn close_port(&mut self, node: NodeId, is_silent: bool) {
         self.ports.remove(&node);
-        for (_, connection) in self.connections.iter_mut().filter(|((from, _), _)| *from == node) {
+        for (_, connection) in self
+            .connections
+            .iter_mut()
+            .filter(|((from, _), _)| *from == node)
+        {
             *connection = Connection::Untried;
         }
-        self.probe_links(|_, to| to == node, if is_silent { IDLE_TIMEOUT_MAX } else { CONNECT_DELAY_MAX });
+        self.probe_links(
+            |_, to| to == node,
+            if is_silent {
+                IDLE_TIMEOUT_MAX
+            } else {
+                CONNECT_DELAY_MAX
+            },
+        );
     }
 
     /// Cuts one direction of a link until `until`, and schedules the probes that detect the cut and its end.
@@ -124,7 +169,10 @@ impl Sockets {
 
     /// Returns the incarnation of `to` that a frame from `from` would reach now.
     fn reaches(&self, from: NodeId, to: NodeId) -> Option<u64> {
-        self.ports.get(&to).filter(|_| !self.is_cut(from, to)).map(|port| port.incarnation)
+        self.ports
+            .get(&to)
+            .filter(|_| !self.is_cut(from, to))
+            .map(|port| port.incarnation)
     }
 
     /// Updates a sender's view of its connection, and reports any change as a transport event.
@@ -132,16 +180,27 @@ impl Sockets {
         // A cut ends without an event of its own, but a probe always follows.
         if self.is_partitioned && !self.network.has_cuts(self.now()) {
             self.is_partitioned = false;
-            self.scheduler.lock().log(Kind::Heal, None, "all cuts have ended");
+            self.scheduler
+                .lock()
+                .log(Kind::Heal, None, "all cuts have ended");
         }
-        let found = self.reaches(from, to).map_or(Connection::Closed, Connection::Open);
-        let connection = self.connections.get_mut(&(from, to)).filter(|_| self.ports.contains_key(&from));
-        let Some(connection) = connection.filter(|connection| **connection != found) else { return };
+        let found = self
+            .reaches(from, to)
+            .map_or(Connection::Closed, Connection::Open);
+        let connection = self
+            .connections
+            .get_mut(&(from, to))
+            .filter(|_| self.ports.contains_key(&from));
+        let Some(connection) = connection.filter(|connection| **connection != found) else {
+            return;
+        };
         let previous = std::mem::replace(connection, found);
         if found == Connection::Closed || matches!(previous, Connection::Open(_)) {
             self.push_event(from, TransportEvent::Unreachable(to));
         }
-        if matches!(previous, Connection::Open(_)) && !self.ports.contains_key(&to) && !self.is_cut(from, to)
+        if matches!(previous, Connection::Open(_))
+            && !self.ports.contains_key(&to)
+            && !self.is_cut(from, to)
         {
             self.push_event(from, TransportEvent::Down(to));
         }
@@ -168,23 +227,45 @@ impl Sockets {
     }
 
     fn push_event(&mut self, to: NodeId, arrival: TransportEvent) {
-        let Some(port) = self.ports.get_mut(&to) else { return };
+        let Some(port) = self.ports.get_mut(&to) else {
+            return;
+        };
         port.inbox.push_back(arrival);
         if let Some(waker) = port.waker.take() {
             waker.wake();
         }
     }
 
-    fn send(&mut self, from: NodeId, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
+    fn send(
+        &mut self,
+        from: NodeId,
+        to: NodeId,
+        lane: Lane,
+        frame: Frame,
+    ) -> Result<(), SendError> {
         let reached = self.reaches(from, to);
-        let is_connected = match self.connections.get(&(from, to)).ok_or(SendError::UnknownPeer)? {
+        let is_connected = match self
+            .connections
+            .get(&(from, to))
+            .ok_or(SendError::UnknownPeer)?
+        {
             Connection::Closed => return Err(SendError::Unreachable),
             Connection::Untried => reached.is_some(),
             Connection::Open(incarnation) => reached == Some(*incarnation),
         };
         let Scheduler { queue, journal, .. } = &mut *self.scheduler.lock();
         // As with TCP, the sender does not learn that the frame was dropped.
-        let _ = self.network.send(Outgoing { from, to, lane, frame, is_connected }, queue, journal);
+        let _ = self.network.send(
+            Outgoing {
+                from,
+                to,
+                lane,
+                frame,
+                is_connected,
+            },
+            queue,
+            journal,
+        );
         Ok(())
     }
 }
@@ -198,7 +279,10 @@ pub struct SimulatedTransport {
 
 impl SimulatedTransport {
     fn is_open(&self, sockets: &Sockets) -> bool {
-        sockets.ports.get(&self.node).is_some_and(|port| port.incarnation == self.incarnation)
+        sockets
+            .ports
+            .get(&self.node)
+            .is_some_and(|port| port.incarnation == self.incarnation)
     }
 }
 
@@ -227,8 +311,10 @@ impl Transport for SimulatedTransport {
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
         let mut sockets = self.sockets.lock();
-        let Some(port) =
-            sockets.ports.get_mut(&self.node).filter(|port| port.incarnation == self.incarnation)
+        let Some(port) = sockets
+            .ports
+            .get_mut(&self.node)
+            .filter(|port| port.incarnation == self.incarnation)
         else {
             return Poll::Pending;
         };
@@ -252,6 +338,8 @@ impl Drop for SimulatedTransport {
 
 impl fmt::Debug for SimulatedTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SimulatedTransport").field("node", &self.node).finish_non_exhaustive()
+        f.debug_struct("SimulatedTransport")
+            .field("node", &self.node)
+            .finish_non_exhaustive()
     }
 }

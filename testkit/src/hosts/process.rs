@@ -68,8 +68,15 @@ impl Process {
 
     /// Returns a builder for the host of this process. The host uses the clocks and the seed of the
     /// process, and starts no thread, so its runs are deterministic.
-    pub fn host_builder<G, T>(&self, cluster: &str, storage: G, transport: T) -> HostBuilder<(), (), G, T> {
-        let builder = Host::<()>::builder(cluster, self.node).storage(storage).transport(transport);
+    pub fn host_builder<G, T>(
+        &self,
+        cluster: &str,
+        storage: G,
+        transport: T,
+    ) -> HostBuilder<(), (), G, T> {
+        let builder = Host::<()>::builder(cluster, self.node)
+            .storage(storage)
+            .transport(transport);
         builder.clock(self.clock()).simulated(self.seed())
     }
 
@@ -104,7 +111,9 @@ impl Process {
     pub(crate) fn record(&self, kind: Kind, complete: impl FnOnce(Event) -> Event) {
         let mut scheduler = self.scheduler.lock();
         let now = scheduler.queue.now();
-        scheduler.journal.record(|| complete(Event::when(now, kind).on(self.node)));
+        scheduler
+            .journal
+            .record(|| complete(Event::when(now, kind).on(self.node)));
     }
 
     /// Ends the process after the current poll. The process is restarted a little later, as by a supervisor.
@@ -119,7 +128,8 @@ impl Process {
 
     /// Returns the output of `work`, or `None` if `work` takes longer than `limit` on the process's clock.
     pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-        let (deadline, mut timer, mut work) = (self.clock.now() + limit, self.clock.timer(), pin!(work));
+        let (deadline, mut timer, mut work) =
+            (self.clock.now() + limit, self.clock.timer(), pin!(work));
         poll_fn(|cx| match work.as_mut().poll(cx) {
             Poll::Ready(done) => Poll::Ready(Some(done)),
             Poll::Pending => timer.poll_until(cx, deadline).map(|()| None),

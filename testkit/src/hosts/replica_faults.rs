@@ -91,12 +91,20 @@ impl ReplicaFaults {
 
     /// Returns the number of groups with a write in flight in a machine's latest process.
     pub fn groups_writing(&self, node: NodeId) -> usize {
-        self.0.lock().work.get(&node).map_or(0, |work| work.writing.len())
+        self.0
+            .lock()
+            .work
+            .get(&node)
+            .map_or(0, |work| work.writing.len())
     }
 
     /// Returns whether a machine's latest process is in the middle of removing a log.
     pub fn is_removing(&self, node: NodeId) -> bool {
-        self.0.lock().work.get(&node).is_some_and(|work| work.removals > 0)
+        self.0
+            .lock()
+            .work
+            .get(&node)
+            .is_some_and(|work| work.removals > 0)
     }
 }
 
@@ -108,11 +116,19 @@ impl State {
         process: &Process,
         group: GroupId,
     ) -> Option<Duration> {
-        self.until.get(&(process.id(), fault, group)).copied().filter(|until| process.now() < *until)
+        self.until
+            .get(&(process.id(), fault, group))
+            .copied()
+            .filter(|until| process.now() < *until)
     }
 
     /// Filters an incoming frame, and keeps it for replay. Returns the part that the process receives.
-    pub(super) fn admit(&mut self, from: NodeId, process: &Process, mut frame: Frame) -> Option<Frame> {
+    pub(super) fn admit(
+        &mut self,
+        from: NodeId,
+        process: &Process,
+        mut frame: Frame,
+    ) -> Option<Frame> {
         if self.until.is_empty() && self.replay_delay_max.is_none() {
             return Some(frame);
         }
@@ -131,32 +147,38 @@ impl State {
 
     /// Saves the last frames from and to a replica that is being removed.
     pub(super) fn keep_last_frames(&mut self, node: NodeId, group: GroupId) {
-        let links = self
-            .recent
-            .iter()
-            .filter(|((link_group, from, to), _)| *link_group == group && [from, to].contains(&&node));
-        let frames = links.flat_map(|(link, frames)| frames.iter().map(|frame| (*link, frame.clone())));
-        self.removed_replicas.insert((node, group), frames.collect());
+        let links = self.recent.iter().filter(|((link_group, from, to), _)| {
+            *link_group == group && [from, to].contains(&&node)
+        });
+        let frames =
+            links.flat_map(|(link, frames)| frames.iter().map(|frame| (*link, frame.clone())));
+        self.removed_replicas
+            .insert((node, group), frames.collect());
     }
 
     /// Schedules the replay of the frames that were saved for the predecessor of a starting replica.
     pub(super) fn replay(&mut self, process: &Process, group: GroupId) {
         let frames = self.removed_replicas.remove(&(process.id(), group));
-        let Some((frames, delay_max)) = frames.zip(self.replay_delay_max) else { return };
-        let mut rng = process.random("echoes").stream("before", self.counts.echoes);
+        let Some((frames, delay_max)) = frames.zip(self.replay_delay_max) else {
+            return;
+        };
+        let mut rng = process
+            .random("echoes")
+            .stream("before", self.counts.echoes);
         for ((_, from, to), frame) in frames {
             self.counts.echoes += 1;
-            process
-                .scheduler
-                .lock()
-                .queue
-                .schedule_in(skewed(&mut rng, delay_max), Packet::injected(from, to, frame).into());
+            process.scheduler.lock().queue.schedule_in(
+                skewed(&mut rng, delay_max),
+                Packet::injected(from, to, frame).into(),
+            );
         }
     }
 }
 
 impl fmt::Debug for ReplicaFaults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Hindrances").field("tally", &self.counts()).finish_non_exhaustive()
+        f.debug_struct("Hindrances")
+            .field("tally", &self.counts())
+            .finish_non_exhaustive()
     }
 }

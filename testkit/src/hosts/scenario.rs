@@ -98,7 +98,11 @@ impl<P> Default for Findings<P> {
 impl<P> Findings<P> {
     /// Returns empty findings. If `watched_by` is a property, they ignore all other properties.
     pub const fn new(watched_by: Option<P>) -> Self {
-        Self { watched_by, violations: Vec::new(), counts: Counts::new() }
+        Self {
+            watched_by,
+            violations: Vec::new(),
+            counts: Counts::new(),
+        }
     }
 
     /// Records a violation, unless its property is ignored or was violated before.
@@ -106,8 +110,16 @@ impl<P> Findings<P> {
     where
         P: PartialEq,
     {
-        let is_watched = self.watched_by.as_ref().is_none_or(|only| *only == property);
-        if is_watched && self.violations.iter().all(|(violated, _)| *violated != property) {
+        let is_watched = self
+            .watched_by
+            .as_ref()
+            .is_none_or(|only| *only == property);
+        if is_watched
+            && self
+                .violations
+                .iter()
+                .all(|(violated, _)| *violated != property)
+        {
             self.violations.push((property, what.to_string()));
         }
     }

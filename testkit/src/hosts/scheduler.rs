@@ -78,7 +78,10 @@ impl Scheduler {
     pub(super) fn next_event(&mut self, end: Duration) -> Option<Event> {
         let (key, event) = self.queue.pop_until(end)?;
         key.hash(&mut self.trace);
-        if let Event::Frame(Packet { from, to, frame, .. }) = &event {
+        if let Event::Frame(Packet {
+            from, to, frame, ..
+        }) = &event
+        {
             let body = &frame.body[..frame.body.len().min(HASHED_BODY_BYTES_MAX)];
             (from, to, &frame.head, body, frame.len()).hash(&mut self.trace);
         }
@@ -87,12 +90,16 @@ impl Scheduler {
 
     /// Adds a line to the journal, and an event to the recording.
     pub(super) fn log(&mut self, kind: Kind, node: Option<NodeId>, text: impl Display) {
-        self.journal.log(self.queue.now(), kind, node, || text.to_string());
+        self.journal
+            .log(self.queue.now(), kind, node, || text.to_string());
     }
 
     /// Returns the last `count` lines of the journal.
     pub(super) fn last_lines(&self, count: usize) -> String {
-        self.journal.last_lines(count).flat_map(|line| [line.as_str(), "\n"]).collect()
+        self.journal
+            .last_lines(count)
+            .flat_map(|line| [line.as_str(), "\n"])
+            .collect()
     }
 
     pub(super) fn digest(&self) -> u64 {

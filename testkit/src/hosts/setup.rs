@@ -60,7 +60,12 @@ impl Setup {
     /// Returns the latency of a disk. Stalls are injected as [`Fault::DiskStall`](super::Fault::DiskStall) instead.
     pub(super) fn disk_latency(&self) -> DiskLatency {
         let normal = self.disk_delay.clone();
-        DiskLatency { resolution: Resolution::Nanos, normal, stall_one_in: 0, stall_max: Duration::ZERO }
+        DiskLatency {
+            resolution: Resolution::Nanos,
+            normal,
+            stall_one_in: 0,
+            stall_max: Duration::ZERO,
+        }
     }
 }
 

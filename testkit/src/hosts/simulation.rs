@@ -79,12 +79,22 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let sockets = Shared::new(Sockets::new(scheduler.clone(), &nodes, network));
         let machine = |node: &NodeId| {
             let mut rng = root.stream("machine", node.0);
-            let installed = Installed { disk: disk(rng.next()), program: program.clone() };
+            let installed = Installed {
+                disk: disk(rng.next()),
+                program: program.clone(),
+            };
             (*node, Machine::new(Box::new(installed), &setup, &mut rng))
         };
         let machines = nodes.iter().map(machine).collect();
         let (rng, poll_rng) = (root.stream("faults", 0), root.stream("turns", 0));
-        let mut simulation = Self { setup, scheduler, sockets, machines, rng, poll_rng };
+        let mut simulation = Self {
+            setup,
+            scheduler,
+            sockets,
+            machines,
+            rng,
+            poll_rng,
+        };
         nodes.into_iter().for_each(|node| simulation.start(node));
         simulation
     }
@@ -106,12 +116,25 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Returns the result of a process's program. Returns `None` while the machine is down, or the program has not returned yet.
     pub fn app(&self, node: impl Into<NodeId>) -> Option<A> {
-        self.machines.get(&node.into())?.running.as_ref()?.app.lock().clone()
+        self.machines
+            .get(&node.into())?
+            .running
+            .as_ref()?
+            .app
+            .lock()
+            .clone()
     }
 
     /// Returns the process on a machine, or `None` while the machine is down.
     pub fn process(&self, node: impl Into<NodeId>) -> Option<Process> {
-        Some(self.machines.get(&node.into())?.running.as_ref()?.process.clone())
+        Some(
+            self.machines
+                .get(&node.into())?
+                .running
+                .as_ref()?
+                .process
+                .clone(),
+        )
     }
 
     /// Returns the totals of the traffic so far.
@@ -126,7 +149,10 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         other: impl Into<NodeId>,
         delay: RangeInclusive<Duration>,
     ) {
-        self.sockets.lock().network.set_extra_delay(one.into(), other.into(), &delay);
+        self.sockets
+            .lock()
+            .network
+            .set_extra_delay(one.into(), other.into(), &delay);
     }
 
     /// Returns a hash of the times of all events and the contents of all frames. Equal seeds give equal digests.
@@ -145,7 +171,12 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     }
 
     /// Adds a line to the journal, and an event of `kind` to the recording.
-    pub(crate) fn log_event(&self, kind: Kind, node: impl Into<Option<NodeId>>, text: impl Display) {
+    pub(crate) fn log_event(
+        &self,
+        kind: Kind,
+        node: impl Into<Option<NodeId>>,
+        text: impl Display,
+    ) {
         // Formats before locking: a `Display` implementation may read the simulated time.
         let line = text.to_string();
         self.scheduler.lock().log(kind, node.into(), line);
@@ -159,13 +190,24 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Records frames, starts, crashes, faults and journal lines into `recording` from now on. Recording does not change the run.
     pub fn start_recording(&mut self, recording: Recording) {
-        self.start_recording_with(recording, |frame| (format!("Frame {{ bytes: {} }}", frame.len()), None));
+        self.start_recording_with(recording, |frame| {
+            (format!("Frame {{ bytes: {} }}", frame.len()), None)
+        });
     }
 
     pub(crate) fn start_recording_with(&self, recording: Recording, describe: DescribeFrame) {
-        self.scheduler.lock().journal.start_recording(recording, describe);
-        for process in self.nodes().into_iter().filter_map(|node| self.process(node)) {
-            process.record(Kind::Start, |event| event.saying(format!("node {} is running", process.id())));
+        self.scheduler
+            .lock()
+            .journal
+            .start_recording(recording, describe);
+        for process in self
+            .nodes()
+            .into_iter()
+            .filter_map(|node| self.process(node))
+        {
+            process.record(Kind::Start, |event| {
+                event.saying(format!("node {} is running", process.id()))
+            });
         }
     }
 
@@ -184,7 +226,11 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             scheduler.journal.violation(now, None, || what.clone());
             scheduler.last_lines(FAILURE_LINES_MAX)
         };
-        panic!("seed {} at {:.6} s: {what}\n{journal}", self.seed(), self.now().as_secs_f64())
+        panic!(
+            "seed {} at {:.6} s: {what}\n{journal}",
+            self.seed(),
+            self.now().as_secs_f64()
+        )
     }
 
     /// Runs the simulation for `duration`.
@@ -216,7 +262,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     {
         let result = Shared::new(None);
         let handle = self.machine(node.into()).running.as_ref().map(|running| {
-            let (app, process, result) = (running.app.clone(), running.process.clone(), result.clone());
+            let (app, process, result) =
+                (running.app.clone(), running.process.clone(), result.clone());
             running.executor.spawn(Box::pin(async move {
                 let app = loop {
                     let started = app.lock().clone();
@@ -246,7 +293,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let (node, timeout) = (node.into(), self.setup.patience);
         let task = self.spawn(node, work);
         if !self.run_until(timeout, |_| task.is_over()) {
-            self.fail(format!("a call on node {node} has not ended within {timeout:?}"));
+            self.fail(format!(
+                "a call on node {node} has not ended within {timeout:?}"
+            ));
         }
         task.take()
     }
@@ -258,13 +307,19 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             return;
         }
         self.log_event(Kind::Start, node, format_args!("node {node} starts"));
-        let (setup, scheduler, sockets) = (self.setup.clone(), self.scheduler.clone(), self.sockets.clone());
+        let (setup, scheduler, sockets) = (
+            self.setup.clone(),
+            self.scheduler.clone(),
+            self.sockets.clone(),
+        );
         let (now, machine) = (self.now(), self.machine(node));
         let faulty_until = machine.disk_state.lock().faulty_until;
         machine.disk_state.lock().had_fault = now < faulty_until;
         machine.starts += 1;
         let (incarnation, poll_state) = (machine.starts, Shared::default());
-        let mut rng = Random::new(setup.seed).stream("process", node.0).stream("life", incarnation);
+        let mut rng = Random::new(setup.seed)
+            .stream("process", node.0)
+            .stream("life", incarnation);
         let clock = SimulatedClock::new(
             scheduler.clone(),
             machine.wall.clone(),
@@ -273,33 +328,59 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             &mut rng,
         );
         let disk_state = machine.disk_state.clone();
-        let process =
-            Process { node, incarnation, rng, clock, scheduler, disk_state, exit: Shared::default() };
+        let process = Process {
+            node,
+            incarnation,
+            rng,
+            clock,
+            scheduler,
+            disk_state,
+            exit: Shared::default(),
+        };
         let (executor, app) = (Executor::new(poll_state), Shared::new(None));
         let runtime_guard = executor.handle().enter();
-        let transport = SimulatedTransport { sockets, node, incarnation };
-        let starting = machine.installation.boot(process.clone(), transport, &setup);
+        let transport = SimulatedTransport {
+            sockets,
+            node,
+            incarnation,
+        };
+        let starting = machine
+            .installation
+            .boot(process.clone(), transport, &setup);
         let (exiting_process, started) = (process.clone(), app.clone());
         executor.spawn(Box::pin(async move {
             match async { starting?.await }.await {
                 Ok(app) => *started.lock() = Some(app),
-                Err(error) => exiting_process.exit(format_args!("the program cannot start: {error}")),
+                Err(error) => {
+                    exiting_process.exit(format_args!("the program cannot start: {error}"))
+                }
             }
         }));
         drop(runtime_guard);
-        machine.running =
-            Some(Running { process, app, executor, paused_until: Duration::ZERO, pending_crash: None });
+        machine.running = Some(Running {
+            process,
+            app,
+            executor,
+            paused_until: Duration::ZERO,
+            pending_crash: None,
+        });
     }
 
     #[track_caller]
     pub(super) fn machine(&mut self, node: NodeId) -> &mut Machine<A> {
         let nodes = self.setup.nodes;
-        self.machines.get_mut(&node).unwrap_or_else(|| panic!("there is no node {node}: use 1 to {nodes}"))
+        self.machines
+            .get_mut(&node)
+            .unwrap_or_else(|| panic!("there is no node {node}: use 1 to {nodes}"))
     }
 
     /// Ends a machine's process immediately. Schedules a restart if `down_for` is set.
     pub(super) fn end(&mut self, node: NodeId, end: End, down_for: Option<Duration>) {
-        let how = if end == End::Kill { "is killed" } else { "loses power" };
+        let how = if end == End::Kill {
+            "is killed"
+        } else {
+            "loses power"
+        };
         self.log_event(Kind::Stop, node, format_args!("node {node} {how}"));
         // Disconnect the network and the disk first, so that the destructors of the tasks have no effect.
         self.sockets.lock().close_port(node, end == End::PowerLoss);
@@ -309,36 +390,62 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         machine.disk_state.lock().has_pending_crash = false;
         let after_incarnation = machine.starts;
         if let Some(wait) = down_for {
-            self.scheduler.lock().queue.schedule_in(wait, Event::Start { node, after_incarnation });
+            self.scheduler.lock().queue.schedule_in(
+                wait,
+                Event::Start {
+                    node,
+                    after_incarnation,
+                },
+            );
         }
     }
 
     /// Executes the pending crash of a process. Returns false if no crash was pending.
     pub(super) fn crash_if_pending(&mut self, node: NodeId) -> bool {
-        let pending_crash = self.machine(node).running.as_ref().and_then(|running| running.pending_crash);
-        pending_crash.map(|pending_crash| self.end(node, pending_crash.end, pending_crash.down_for)).is_some()
+        let pending_crash = self
+            .machine(node)
+            .running
+            .as_ref()
+            .and_then(|running| running.pending_crash);
+        pending_crash
+            .map(|pending_crash| self.end(node, pending_crash.end, pending_crash.down_for))
+            .is_some()
     }
 
     /// Handles the next event. Returns false if no event is due by `end`.
     fn step(&mut self, end: Duration) -> bool {
         let now = self.now();
         for (node, machine) in &mut self.machines {
-            if !machine.is_poll_scheduled && machine.unpaused(now).is_some_and(|it| it.executor.has_work()) {
+            if !machine.is_poll_scheduled
+                && machine
+                    .unpaused(now)
+                    .is_some_and(|it| it.executor.has_work())
+            {
                 machine.is_poll_scheduled = true;
                 let delay = Resolution::Nanos.uniform(&mut self.poll_rng, &self.setup.turn_delay);
-                self.scheduler.lock().queue.schedule_in(delay, Event::Poll(*node));
+                self.scheduler
+                    .lock()
+                    .queue
+                    .schedule_in(delay, Event::Poll(*node));
             }
         }
-        let Some(event) = self.scheduler.lock().next_event(end) else { return false };
+        let Some(event) = self.scheduler.lock().next_event(end) else {
+            return false;
+        };
         match event {
             Event::Wake(waker) => waker.wake(),
             Event::Poll(node) => self.poll_process(node),
             Event::Frame(packet) => self.sockets.lock().deliver(packet),
             Event::Probe { from, to } => self.sockets.lock().probe(from, to),
-            Event::Start { node, after_incarnation } if self.machine(node).starts == after_incarnation => {
+            Event::Start {
+                node,
+                after_incarnation,
+            } if self.machine(node).starts == after_incarnation => {
                 self.start(node);
             }
-            Event::CrashTimeout { node, incarnation } if self.machine(node).starts == incarnation => {
+            Event::CrashTimeout { node, incarnation }
+                if self.machine(node).starts == incarnation =>
+            {
                 self.crash_if_pending(node);
             }
             Event::DiskFaultEnd(node) => {
@@ -360,7 +467,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let now = self.now();
         let machine = self.machine(node);
         machine.is_poll_scheduled = false;
-        let Some(running) = machine.unpaused(now) else { return };
+        let Some(running) = machine.unpaused(now) else {
+            return;
+        };
         let (result, exit) = (running.executor.run(), running.process.exit.lock().take());
         if let Err(what) = result {
             self.fail(format_args!("node {node} {what}"));
@@ -388,6 +497,8 @@ impl<A> Drop for Simulation<A> {
 
 impl<A> fmt::Debug for Simulation<A> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Simulation").field("setup", &self.setup).finish_non_exhaustive()
+        f.debug_struct("Simulation")
+            .field("setup", &self.setup)
+            .finish_non_exhaustive()
     }
 }

@@ -34,7 +34,10 @@ impl World {
     /// Returns the sequence number and the command that a client sends next. A command is retried only within one incarnation.
     fn next_command(&mut self, client: usize, incarnation: usize) -> (u64, u64) {
         let client = &mut self.clients[client];
-        if let Some((command, _)) = client.pending.filter(|(_, sent_to)| *sent_to == incarnation) {
+        if let Some((command, _)) = client
+            .pending
+            .filter(|(_, sent_to)| *sent_to == incarnation)
+        {
             return (client.sequence, command);
         }
         self.last_command += 1;
@@ -56,12 +59,17 @@ impl Replica {
         let (sequence, command) = world.lock().next_command(client, self.incarnation);
         let mut bytes = BytesMut::new();
         command.encode(&mut bytes).expect("a number can be encoded");
-        let op = SessionOp::Command { session, sequence, acknowledged: sequence };
+        let op = SessionOp::Command {
+            session,
+            sequence,
+            acknowledged: sequence,
+        };
         let reply = self.node.propose_in_session(op, bytes.freeze()).await;
         let (mut world, is_survivor) = (world.lock(), opened_in != self.incarnation);
         match reply {
             Ok((_, SessionAnswer::Answered(response))) => {
-                let response = <(u64, u64)>::decode(response).expect("the state machine encoded it");
+                let response =
+                    <(u64, u64)>::decode(response).expect("the state machine encoded it");
                 let checked = world.histories[self.incarnation].acknowledge(command, response);
                 world.report(self.node.id(), checked);
                 world.findings.count(if is_survivor {
@@ -69,11 +77,15 @@ impl Replica {
                 } else {
                     "writes answered"
                 });
-                world.clients[client].pending.take_if(|(pending, _)| *pending == command);
+                world.clients[client]
+                    .pending
+                    .take_if(|(pending, _)| *pending == command);
                 return true;
             }
             Err(Error::SessionExpired { .. }) if is_survivor => {
-                world.findings.count("sessions of earlier incarnations refused");
+                world
+                    .findings
+                    .count("sessions of earlier incarnations refused");
                 if world.clients[client].session == Some((session, opened_in)) {
                     world.clients[client] = Client::default();
                 }
@@ -88,15 +100,23 @@ impl Replica {
     }
 
     async fn open_session(&self, world: &Shared<World>, client: usize) {
-        let Ok((_, SessionAnswer::Opened(session))) = self.node.open_session(IDLE_MAX_MS).await else {
+        let Ok((_, SessionAnswer::Opened(session))) = self.node.open_session(IDLE_MAX_MS).await
+        else {
             return;
         };
         let mut world = world.lock();
-        if let Some(other) = world.owners.insert(session, client).filter(|other| *other != client) {
-            let what = format!("gives client {client} the ID {session:?}, which client {other} has got");
+        if let Some(other) = world
+            .owners
+            .insert(session, client)
+            .filter(|other| *other != client)
+        {
+            let what =
+                format!("gives client {client} the ID {session:?}, which client {other} has got");
             world.report(self.node.id(), Err((Property::Sessions, what)));
         }
-        world.clients[client].session.get_or_insert((session, self.incarnation));
+        world.clients[client]
+            .session
+            .get_or_insert((session, self.incarnation));
     }
 
     /// Reads the consumer's next change. A consumer without a cursor reads the state instead. Returns whether the consumer has advanced.
@@ -105,8 +125,13 @@ impl Replica {
             return false;
         }
         let Some(consumer) = world.lock().consumer else {
-            let read = self.node.read(|machine| (machine.values.0.len(), machine.next_change)).await;
-            let Ok((values, Some(position))) = read else { return false };
+            let read = self
+                .node
+                .read(|machine| (machine.values.0.len(), machine.next_change))
+                .await;
+            let Ok((values, Some(position))) = read else {
+                return false;
+            };
             world.lock().consumer = self.consumer_at(position, values);
             return true;
         };
@@ -120,14 +145,18 @@ impl Replica {
                 self.consumer_at(changes.position(), consumer.values + 1)
             }
             Err(ChangeError::OtherCluster { .. }) if !is_own => {
-                world.findings.count("cursors of earlier incarnations refused");
+                world
+                    .findings
+                    .count("cursors of earlier incarnations refused");
                 None
             }
             Err(ChangeError::Compacted { .. }) if is_own => None,
             Err(ChangeError::Node(_)) => return false,
             next => {
-                let what =
-                    format!("continues a cursor of incarnation {} with {next:?}", consumer.incarnation);
+                let what = format!(
+                    "continues a cursor of incarnation {} with {next:?}",
+                    consumer.incarnation
+                );
                 world.report(self.node.id(), Err((Property::Cursors, what)));
                 None
             }
@@ -150,12 +179,20 @@ impl Replica {
     pub(super) async fn read(self, world: Shared<World>) -> bool {
         let (is_stale, len_min) = {
             let world = world.lock();
-            (self.incarnation != world.incarnation(), world.histories[self.incarnation].acknowledged_len)
+            (
+                self.incarnation != world.incarnation(),
+                world.histories[self.incarnation].acknowledged_len,
+            )
         };
-        let Ok(state) = self.node.read(|machine| machine.values.0.clone()).await else { return false };
+        let Ok(state) = self.node.read(|machine| machine.values.0.clone()).await else {
+            return false;
+        };
         let mut world = world.lock();
         let checked = if is_stale {
-            Err((Property::Isolation, format!("answers a read with {state:?} from its old log")))
+            Err((
+                Property::Isolation,
+                format!("answers a read with {state:?} from its old log"),
+            ))
         } else {
             world.histories[self.incarnation].check_prefix(&state, len_min)
         };

@@ -20,7 +20,12 @@ pub(super) struct History {
 impl History {
     pub(super) fn new(initial: Vec<u64>) -> Self {
         let len = initial.len();
-        Self { values: initial, initial_len: len, sent: BTreeSet::new(), acknowledged_len: len }
+        Self {
+            values: initial,
+            initial_len: len,
+            sent: BTreeSet::new(),
+            acknowledged_len: len,
+        }
     }
 
     /// Checks a state that a replica restores, or applies a command to.
@@ -35,14 +40,20 @@ impl History {
         }
         Err((
             Property::Agreement,
-            format!("has {state:?}, not {len_min} or more values of {:?}", self.values),
+            format!(
+                "has {state:?}, not {len_min} or more values of {:?}",
+                self.values
+            ),
         ))
     }
 
     /// Checks that a replica may apply `command` to `state`, and records the command.
     pub(super) fn apply(&mut self, state: &[u64], command: u64) -> Checked {
         if !self.sent.contains(&command) {
-            return Err((Property::Isolation, format!("applies command {command} of another incarnation")));
+            return Err((
+                Property::Isolation,
+                format!("applies command {command} of another incarnation"),
+            ));
         }
         self.check_state(state)?;
         match self.values.get(state.len()) {
@@ -56,7 +67,10 @@ impl History {
             None => self.values.push(command),
         }
         if state.contains(&command) {
-            return Err((Property::Sessions, format!("applies command {command} twice")));
+            return Err((
+                Property::Sessions,
+                format!("applies command {command} twice"),
+            ));
         }
         Ok(())
     }
@@ -67,7 +81,11 @@ impl History {
     }
 
     /// Checks a client's response to `command`. The response contains a command and that command's position in the state.
-    pub(super) fn acknowledge(&mut self, command: u64, (answered, position): (u64, u64)) -> Checked {
+    pub(super) fn acknowledge(
+        &mut self,
+        command: u64,
+        (answered, position): (u64, u64),
+    ) -> Checked {
         if answered != command {
             return Err((
                 Property::Sessions,

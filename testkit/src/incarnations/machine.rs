@@ -2,7 +2,9 @@
 
 use std::io::Read;
 
-use consensus_api::{ApplyContext, ChangePosition, Failure, NodeId, StateMachine, snapshot_with_serde};
+use consensus_api::{
+    ApplyContext, ChangePosition, Failure, NodeId, StateMachine, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 
 use super::world::World;
@@ -57,7 +59,11 @@ impl StateMachine for Machine {
         self.next_change = None;
         let mut world = self.world.lock();
         // An initial member with a wrong backup must restore the backup before it can detect the mismatch.
-        if world.placements.get(&self.node).is_none_or(|placement| !placement.has_wrong_backup) {
+        if world
+            .placements
+            .get(&self.node)
+            .is_none_or(|placement| !placement.has_wrong_backup)
+        {
             let checked = world.histories[self.incarnation].check_state(&self.values.0);
             world.report(self.node, checked);
         }

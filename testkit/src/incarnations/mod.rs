@@ -70,7 +70,11 @@ pub struct Plan {
 impl Plan {
     /// Returns a plan for `seed` that checks all properties.
     pub const fn new(seed: u64) -> Self {
-        Self { seed, watched_by: None, tells: false }
+        Self {
+            seed,
+            watched_by: None,
+            tells: false,
+        }
     }
 }
 
@@ -105,7 +109,10 @@ pub fn run<E: Engine, D: Disk>(plan: Plan, disk: impl FnMut(u64) -> D) -> Result
     let findings = &scenario.world.lock().findings;
     let property = findings.violations().first().map(|(property, _)| *property);
     match result {
-        Ok(digest) => Ok(Report { digest, counts: findings.counts().clone() }),
+        Ok(digest) => Ok(Report {
+            digest,
+            counts: findings.counts().clone(),
+        }),
         Err(what) => Err(Failed { property, what }),
     }
 }

@@ -46,7 +46,11 @@ impl Incarnations {
             self.run_for_up_to(3000);
             self.write(&members);
             for member in &members {
-                self.retry(&format!("node {member} answers a read"), &[*member], Replica::read);
+                self.retry(
+                    &format!("node {member} answers a read"),
+                    &[*member],
+                    Replica::read,
+                );
             }
             // Only a sole initial member can be a quorum by itself.
             stale = self.rng.pick(&members).copied();
@@ -63,8 +67,13 @@ impl Incarnations {
             Source::Given(values) => (values, "given initial states"),
             Source::Restored(backup) => (&backup.values, "restores"),
         };
-        self.simulation.log(format_args!("{members:?} bootstrap an incarnation: {mark}, {values:?}"));
-        self.world.lock().histories.push(History::new(values.clone()));
+        self.simulation.log(format_args!(
+            "{members:?} bootstrap an incarnation: {mark}, {values:?}"
+        ));
+        self.world
+            .lock()
+            .histories
+            .push(History::new(values.clone()));
         self.world.lock().findings.count(mark);
         self.add_clients();
         let stale = stale.filter(|stale| members.contains(stale));
@@ -76,10 +85,16 @@ impl Incarnations {
         if let Some(host) = mistaken {
             if has_mismatch {
                 let other = self.draw_other_source(&source);
-                self.world.lock().findings.count("initial members with another state");
+                self.world
+                    .lock()
+                    .findings
+                    .count("initial members with another state");
                 self.start_initial(host, members, other, true);
             } else {
-                self.world.lock().findings.count("old logs among initial members");
+                self.world
+                    .lock()
+                    .findings
+                    .count("old logs among initial members");
                 self.start_stale(host, members);
             }
             self.run_for_up_to(MISTAKE_MILLIS_MAX);
@@ -100,19 +115,25 @@ impl Incarnations {
 
     /// Draws initial values that differ from all commands.
     fn draw_values(&mut self) -> Vec<u64> {
-        (0..self.rng.between(2, 5)).map(|_| self.rng.next() | 1 << 63).collect()
+        (0..self.rng.between(2, 5))
+            .map(|_| self.rng.next() | 1 << 63)
+            .collect()
     }
 
     fn draw_other_source(&mut self, correct: &Source) -> Source {
         match (correct, self.draw_source()) {
             // A reversed state has the same length and the same bytes, in another order.
-            (Source::Given(values), Source::Given(_)) if !values.is_empty() && self.rng.one_in(2) => {
+            (Source::Given(values), Source::Given(_))
+                if !values.is_empty() && self.rng.one_in(2) =>
+            {
                 Source::Given(values.iter().rev().copied().collect())
             }
             (Source::Given(correct), Source::Given(other)) if *correct == other => {
                 Source::Given(self.draw_values())
             }
-            (Source::Restored(correct), Source::Restored(other)) if correct.values == other.values => {
+            (Source::Restored(correct), Source::Restored(other))
+                if correct.values == other.values =>
+            {
                 Source::Given(Vec::new())
             }
             (_, other) => other,
@@ -121,7 +142,11 @@ impl Incarnations {
 
     fn start_initial(&mut self, host: NodeId, members: &[NodeId], source: Source, is_wrong: bool) {
         let incarnation = self.world.lock().incarnation();
-        let mut placement = Placement { incarnation, members: members.to_vec(), ..Placement::default() };
+        let mut placement = Placement {
+            incarnation,
+            members: members.to_vec(),
+            ..Placement::default()
+        };
         match source {
             Source::Given(values) => placement.initial_values = values,
             Source::Restored(backup) => {
@@ -138,19 +163,26 @@ impl Incarnations {
         let incarnation = self.world.lock().incarnation() - 1;
         self.set_placement(
             host,
-            Placement { incarnation, members: members.to_vec(), ..Placement::default() },
+            Placement {
+                incarnation,
+                members: members.to_vec(),
+                ..Placement::default()
+            },
         );
     }
 
     fn set_placement(&self, host: NodeId, placement: Placement) {
-        self.simulation.log(format_args!("node {host} is to run {placement:?}"));
+        self.simulation
+            .log(format_args!("node {host} is to run {placement:?}"));
         self.world.lock().placements.insert(host, placement);
     }
 
     /// Adds a host as a voter.
     fn add(&mut self, host: NodeId, members: &[NodeId], is_stale: bool) {
-        let mut placement =
-            Placement { incarnation: self.world.lock().incarnation(), ..Placement::default() };
+        let mut placement = Placement {
+            incarnation: self.world.lock().incarnation(),
+            ..Placement::default()
+        };
         if is_stale {
             self.world.lock().findings.count("old logs added");
             self.start_stale(host, &[]);
@@ -161,36 +193,51 @@ impl Incarnations {
             }
             self.set_placement(host, placement.clone());
         }
-        self.retry(&format!("node {host} is a learner"), members, move |replica, _| async move {
-            replica.node.add_learner(host, "").await.is_ok()
-        });
+        self.retry(
+            &format!("node {host} is a learner"),
+            members,
+            move |replica, _| async move { replica.node.add_learner(host, "").await.is_ok() },
+        );
         if is_stale {
             self.run_for_up_to(MISTAKE_MILLIS_MAX);
             self.write(members);
             self.delete([host]);
             self.set_placement(host, placement);
         }
-        self.retry(&format!("node {host} is a voter"), members, move |replica, _| async move {
-            replica.node.promote(host).await.is_ok()
-        });
+        self.retry(
+            &format!("node {host} is a voter"),
+            members,
+            move |replica, _| async move { replica.node.promote(host).await.is_ok() },
+        );
         self.world.lock().findings.count("members added");
     }
 
     fn add_clients(&self) {
-        self.world.lock().clients.extend([Client::default(), Client::default()]);
+        self.world
+            .lock()
+            .clients
+            .extend([Client::default(), Client::default()]);
     }
 
     /// Waits until the newest client has a write acknowledged.
     fn write(&mut self, members: &[NodeId]) {
         let client = self.world.lock().clients.len() - 1;
-        self.retry("a write is acknowledged", members, move |replica, world| replica.request(world, client));
+        self.retry("a write is acknowledged", members, move |replica, world| {
+            replica.request(world, client)
+        });
     }
 
     fn back_up(&mut self, members: &[NodeId]) {
-        let Some(&host) = self.rng.pick(members) else { return };
-        self.retry(&format!("node {host} has a snapshot"), &[host], |replica, world| async move {
-            replica.clone().read(world).await && replica.node.take_snapshot().await.is_ok()
-        });
+        let Some(&host) = self.rng.pick(members) else {
+            return;
+        };
+        self.retry(
+            &format!("node {host} has a snapshot"),
+            &[host],
+            |replica, world| async move {
+                replica.clone().read(world).await && replica.node.take_snapshot().await.is_ok()
+            },
+        );
         self.do_jobs([host], &Job::Backup);
     }
 
@@ -200,7 +247,11 @@ impl Incarnations {
         if let Some(stale) = stale {
             self.simulation.crash(stale);
         }
-        let hosts = self.simulation.nodes().into_iter().filter(|host| Some(*host) != stale);
+        let hosts = self
+            .simulation
+            .nodes()
+            .into_iter()
+            .filter(|host| Some(*host) != stale);
         if self.rng.one_in(3) {
             self.world.lock().findings.count("cluster names reused");
             for host in hosts {
@@ -215,7 +266,9 @@ impl Incarnations {
             self.world.lock().findings.count("group numbers reused");
             self.delete(hosts);
         }
-        stale.into_iter().for_each(|stale| self.simulation.start(stale));
+        stale
+            .into_iter()
+            .for_each(|stale| self.simulation.start(stale));
     }
 
     fn delete(&mut self, hosts: impl IntoIterator<Item = NodeId>) {
@@ -223,7 +276,12 @@ impl Incarnations {
     }
 
     fn do_jobs(&mut self, hosts: impl IntoIterator<Item = NodeId>, job: &Job) {
-        self.world.lock().jobs.extend(hosts.into_iter().map(|host| (host, job.clone())));
-        self.until("the jobs on the logs are done", |scenario| scenario.world.lock().jobs.is_empty());
+        self.world
+            .lock()
+            .jobs
+            .extend(hosts.into_iter().map(|host| (host, job.clone())));
+        self.until("the jobs on the logs are done", |scenario| {
+            scenario.world.lock().jobs.is_empty()
+        });
     }
 }

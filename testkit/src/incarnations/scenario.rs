@@ -41,7 +41,10 @@ impl Incarnations {
         let mut rng = root.stream("operator", 0);
         let mut setup = Setup::new(plan.seed, HOSTS);
         (setup.tells, setup.fault_duration_max) = (plan.tells, Duration::from_secs(3));
-        let world = Shared::new(World { findings: Findings::new(plan.watched_by), ..World::default() });
+        let world = Shared::new(World {
+            findings: Findings::new(plan.watched_by),
+            ..World::default()
+        });
         let config = match rng.below(3) {
             0 => NodeConfig::default(),
             1 => NodeConfig::default().snapshot_every_bytes(0),
@@ -72,10 +75,16 @@ impl Incarnations {
         request: impl FnOnce(Replica, Shared<World>) -> F + Send + 'static,
     ) -> Task<bool> {
         let world = self.world.clone();
-        self.simulation.spawn(host, move |slot, process| async move {
-            let Some(replica) = slot.lock().clone() else { return false };
-            process.timeout(ATTEMPT_TIMEOUT, request(replica, world)).await == Some(true)
-        })
+        self.simulation
+            .spawn(host, move |slot, process| async move {
+                let Some(replica) = slot.lock().clone() else {
+                    return false;
+                };
+                process
+                    .timeout(ATTEMPT_TIMEOUT, request(replica, world))
+                    .await
+                    == Some(true)
+            })
     }
 
     /// Runs for a random time of up to `millis_max` milliseconds.
@@ -86,7 +95,8 @@ impl Incarnations {
 
     /// Runs until the operator's step is done.
     pub(super) fn until(&mut self, step: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
-        self.simulation.log(format_args!("the operator waits until {step}"));
+        self.simulation
+            .log(format_args!("the operator waits until {step}"));
         if is_done(self) || self.run_until(FAULTS_MAX, &mut is_done) {
             return;
         }
@@ -94,7 +104,10 @@ impl Incarnations {
         self.is_recovering = true;
         if !self.run_until(STEP_TIMEOUT, is_done) {
             let what = format!("timed out waiting until {step}");
-            self.world.lock().findings.violate(Property::Progress, &what);
+            self.world
+                .lock()
+                .findings
+                .violate(Property::Progress, &what);
             self.fail(&what);
         }
         self.is_recovering = false;
@@ -131,8 +144,14 @@ impl Incarnations {
 
     /// Fails the run, with the status of each replica.
     fn fail(&self, what: &str) -> ! {
-        for replica in self.simulation.nodes().into_iter().filter_map(|host| self.replica(host)) {
-            self.simulation.log(format_args!("{:?}", replica.node.status()));
+        for replica in self
+            .simulation
+            .nodes()
+            .into_iter()
+            .filter_map(|host| self.replica(host))
+        {
+            self.simulation
+                .log(format_args!("{:?}", replica.node.status()));
         }
         self.simulation.fail(what)
     }
@@ -141,14 +160,27 @@ impl Incarnations {
     fn check_memberships(&self) {
         let mut world = self.world.lock();
         let current = world.incarnation();
-        let Some((&stale, _)) =
-            world.placements.iter().find(|(_, placement)| placement.incarnation != current)
+        let Some((&stale, _)) = world
+            .placements
+            .iter()
+            .find(|(_, placement)| placement.incarnation != current)
         else {
             return;
         };
-        let replicas = self.simulation.nodes().into_iter().filter_map(|host| self.replica(host));
+        let replicas = self
+            .simulation
+            .nodes()
+            .into_iter()
+            .filter_map(|host| self.replica(host));
         for replica in replicas.filter(|replica| replica.incarnation == current) {
-            if replica.node.watch().borrow().membership.store(stale).is_some() {
+            if replica
+                .node
+                .watch()
+                .borrow()
+                .membership
+                .store(stale)
+                .is_some()
+            {
                 let what = format!("has recorded the old log of node {stale} as a member's");
                 world.report(replica.node.id(), Err((Property::Isolation, what)));
             }

@@ -28,7 +28,11 @@ pub(super) type Slot = Shared<Option<Replica>>;
 
 /// Starts a host. If a job needs exclusive access to the storage, the process performs that job and exits instead.
 pub(super) async fn boot<E: Engine, S: GroupStorage>(
-    Boot { process, storage, transport }: Boot<S>,
+    Boot {
+        process,
+        storage,
+        transport,
+    }: Boot<S>,
     world: Shared<World>,
     config: NodeConfig,
 ) -> Result<Slot, BootError> {
@@ -40,13 +44,23 @@ pub(super) async fn boot<E: Engine, S: GroupStorage>(
             world.lock().backups.push(backup);
         }
         Some(Job::Restore(backup, members)) => {
-            Tool::open(storage, id, E::NAME)?.restore(backup, members).await?;
+            Tool::open(storage, id, E::NAME)?
+                .restore(backup, members)
+                .await?;
         }
         Some(Job::Delete) | None => {
             let builder = process.host_builder(CLUSTER, storage, transport);
             let host = builder.engine::<E>().group_config(config).start()?;
             let slot = Slot::default();
-            tokio::spawn(Service { host, process, world, slot: slot.clone() }.serve());
+            tokio::spawn(
+                Service {
+                    host,
+                    process,
+                    world,
+                    slot: slot.clone(),
+                }
+                .serve(),
+            );
             return Ok(slot);
         }
     }
@@ -75,10 +89,14 @@ impl<E: Engine> Service<E> {
                             world.placements.remove(&id);
                             world.jobs.remove(&id);
                         }
-                        Err(error) => self.exit_on_failure(&format!("cannot remove its log: {error}")),
+                        Err(error) => {
+                            self.exit_on_failure(&format!("cannot remove its log: {error}"))
+                        }
                     }
                 }
-                Some(Job::Backup | Job::Restore(..)) => self.process.exit("a tool needs its storage"),
+                Some(Job::Backup | Job::Restore(..)) => {
+                    self.process.exit("a tool needs its storage")
+                }
                 None => self.supervise(),
             }
             self.process.sleep(POLL_INTERVAL).await;
@@ -88,9 +106,15 @@ impl<E: Engine> Service<E> {
     /// Starts the replica if it should be running and is not.
     fn supervise(&self) {
         let id = self.process.id();
-        let Some(placement) = self.world.lock().placements.get(&id).cloned() else { return };
-        let Some(replica) = self.slot.lock().clone() else { return self.start(placement) };
-        let Some(cause) = replica.node.watch().borrow().stopped.clone() else { return };
+        let Some(placement) = self.world.lock().placements.get(&id).cloned() else {
+            return;
+        };
+        let Some(replica) = self.slot.lock().clone() else {
+            return self.start(placement);
+        };
+        let Some(cause) = replica.node.watch().borrow().stopped.clone() else {
+            return;
+        };
         *self.slot.lock() = None;
         if placement.members.is_empty()
             && !placement.initial_values.is_empty()
@@ -98,13 +122,27 @@ impl<E: Engine> Service<E> {
         {
             let mut world = self.world.lock();
             world.findings.count("given states refused");
-            world.placements.insert(id, Placement { initial_values: Vec::new(), ..placement });
+            world.placements.insert(
+                id,
+                Placement {
+                    initial_values: Vec::new(),
+                    ..placement
+                },
+            );
         } else {
             self.exit_on_failure(&format!("has stopped: {cause}"));
         }
     }
 
-    fn start(&self, Placement { incarnation, members, initial_values, .. }: Placement) {
+    fn start(
+        &self,
+        Placement {
+            incarnation,
+            members,
+            initial_values,
+            ..
+        }: Placement,
+    ) {
         let id = self.process.id();
         let machine = Machine {
             node: id,
@@ -121,7 +159,9 @@ impl<E: Engine> Service<E> {
         match started {
             Ok(node) => *self.slot.lock() = Some(Replica { node, incarnation }),
             // The previous replica has not ended yet.
-            Err(error) if RegistrationError::from_start_error(&error) == Some(RegistrationError::InUse) => {}
+            Err(error)
+                if RegistrationError::from_start_error(&error)
+                    == Some(RegistrationError::InUse) => {}
             Err(error) => self.exit_on_failure(&format!("cannot start its replica: {error}")),
         }
     }
@@ -129,7 +169,10 @@ impl<E: Engine> Service<E> {
     /// Ends the process after a failure. The failure is a violation unless the disk had a fault.
     fn exit_on_failure(&self, what: &str) {
         if !self.process.may_disk_fail() {
-            self.world.lock().report(self.process.id(), Err((Property::Progress, what.to_owned())));
+            self.world.lock().report(
+                self.process.id(),
+                Err((Property::Progress, what.to_owned())),
+            );
         }
         self.process.exit(what);
     }

@@ -5,8 +5,9 @@ use std::pin::pin;
 use std::task::Poll;
 
 use consensus_api::{
-    Batch, ClusterName, EngineName, Generation, GroupStorage, Identity, Incarnation, LogStorage, Membership,
-    NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StorageError, StoreId, WriteSeq,
+    Batch, ClusterName, EngineName, Generation, GroupStorage, Identity, Incarnation, LogStorage,
+    Membership, NodeId, Op, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotMark, StorageError, StoreId,
+    WriteSeq,
 };
 use node::Applier;
 
@@ -20,7 +21,11 @@ pub(super) struct Tool<S> {
 }
 
 impl<S: GroupStorage> Tool<S> {
-    pub(super) fn open(mut storage: S, node: NodeId, engine: EngineName) -> Result<Self, BootError> {
+    pub(super) fn open(
+        mut storage: S,
+        node: NodeId,
+        engine: EngineName,
+    ) -> Result<Self, BootError> {
         let cluster = ClusterName::new(CLUSTER).ok_or("the cluster name is invalid")?;
         let mut identity = Identity {
             cluster,
@@ -36,28 +41,56 @@ impl<S: GroupStorage> Tool<S> {
     /// Copies the newest snapshot.
     pub(super) async fn backup(mut self) -> Result<Backup, BootError> {
         let snapshots = self.log()?.snapshots();
-        let snapshot = self.drive(snapshots.latest()).await?.ok_or("there is no snapshot")?;
+        let snapshot = self
+            .drive(snapshots.latest())
+            .await?
+            .ok_or("there is no snapshot")?;
         let (mark, mut bytes) = (snapshot.mark().clone(), Vec::new());
         while (bytes.len() as u64) < snapshot.len() {
-            let chunk = self.drive(snapshot.read_at(bytes.len() as u64, SNAPSHOT_CHUNK_BYTES_MAX)).await?;
+            let chunk = self
+                .drive(snapshot.read_at(bytes.len() as u64, SNAPSHOT_CHUNK_BYTES_MAX))
+                .await?;
             bytes.extend_from_slice(&chunk);
         }
-        let (index, mut applier) = (mark.index, Applier::new(Values::default(), mark.membership.clone()));
-        applier.restore(mark, &mut &bytes[..]).map_err(|failure| failure.0)?;
-        Ok(Backup { index, bytes: bytes.into(), values: applier.machine().0.clone() })
+        let (index, mut applier) = (
+            mark.index,
+            Applier::new(Values::default(), mark.membership.clone()),
+        );
+        applier
+            .restore(mark, &mut &bytes[..])
+            .map_err(|failure| failure.0)?;
+        Ok(Backup {
+            index,
+            bytes: bytes.into(),
+            values: applier.machine().0.clone(),
+        })
     }
 
     /// Replaces the log with a new log that starts after the backup's last index.
-    pub(super) async fn restore(mut self, backup: Backup, members: Vec<NodeId>) -> Result<(), BootError> {
+    pub(super) async fn restore(
+        mut self,
+        backup: Backup,
+        members: Vec<NodeId>,
+    ) -> Result<(), BootError> {
         let removal = self.storage.remove(GROUP);
         self.drive(removal).await?;
         let (mut log, index, generation) = (self.log()?, backup.index, Generation::ZERO);
-        let mark = SnapshotMark { index, generation, membership: Membership::of_voters(members)? };
+        let mark = SnapshotMark {
+            index,
+            generation,
+            membership: Membership::of_voters(members)?,
+        };
         let snapshots = log.snapshots();
         let mut writer = self.drive(snapshots.begin(&mark)).await?;
         self.drive(writer.append(backup.bytes)).await?;
         self.drive(writer.finish()).await?;
-        let ops = [Op::SnapshotMark(mark), Op::Compact { upto: index, generation }];
+        let ops = [
+            Op::SnapshotMark(mark),
+            Op::Compact {
+                upto: index,
+                generation,
+            },
+        ];
         log.submit(WriteSeq(1), ops.into_iter().collect::<Batch>())?;
         while self.drive(poll_fn(|cx| log.poll_durable(cx))).await? < WriteSeq(1) {}
         Ok(())

@@ -71,7 +71,8 @@ impl World {
     /// Records the result of a check on `node`.
     pub(super) fn report(&mut self, node: NodeId, checked: Checked) {
         if let Err((property, what)) = checked {
-            self.findings.violate(property, format!("node {node} {what}"));
+            self.findings
+                .violate(property, format!("node {node} {what}"));
         }
     }
 }

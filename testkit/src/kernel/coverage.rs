@@ -12,6 +12,12 @@ pub(crate) fn hit(counts: &mut Counts, mark: &'static str) {
 
 /// Returns the expected marks that have no hit. Each list of marks comes with a flag that says whether the list is expected.
 pub(crate) fn missing(counts: &Counts, lists: &[(bool, &[&'static str])]) -> Vec<&'static str> {
-    let expected = lists.iter().filter(|(is_expected, _)| *is_expected).flat_map(|(_, marks)| *marks);
-    expected.filter(|mark| counts.get(*mark).is_none_or(|count| *count == 0)).copied().collect()
+    let expected = lists
+        .iter()
+        .filter(|(is_expected, _)| *is_expected)
+        .flat_map(|(_, marks)| *marks);
+    expected
+        .filter(|mark| counts.get(*mark).is_none_or(|count| *count == 0))
+        .copied()
+        .collect()
 }

@@ -111,7 +111,9 @@ pub(crate) fn is_valid_recovery(
 ) -> bool {
     let mut interrupted = interrupted.into_iter();
     while !found.agrees_with(&durable) {
-        let Some(batch) = interrupted.next() else { return false };
+        let Some(batch) = interrupted.next() else {
+            return false;
+        };
         durable.write(batch);
     }
     true
@@ -122,7 +124,9 @@ pub(crate) fn expect_ready<T>(operation: impl Future<Output = T>) -> T {
     match pin!(operation).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,
         Poll::Pending => {
-            panic!("a log on a simulated disk returned `Pending`; it must do its work in the caller's thread")
+            panic!(
+                "a log on a simulated disk returned `Pending`; it must do its work in the caller's thread"
+            )
         }
     }
 }

@@ -17,12 +17,27 @@ pub struct Image {
 impl Image {
     /// Builds an image from the summary and the entries that a storage reports.
     pub(crate) fn of(summary: LogSummary, entries: Vec<Entry>) -> Self {
-        let LogSummary { compacted, compacted_generation, watermark, .. } = summary;
+        let LogSummary {
+            compacted,
+            compacted_generation,
+            watermark,
+            ..
+        } = summary;
         let (hard_state, snapshot) = (summary.hard_state.clone(), summary.snapshot.clone());
-        let entries = entries.into_iter().map(|entry| (entry.index, entry)).collect();
+        let entries = entries
+            .into_iter()
+            .map(|entry| (entry.index, entry))
+            .collect();
         Self {
             summary,
-            model: Model { entries, hard_state, snapshot, compacted, compacted_generation, watermark },
+            model: Model {
+                entries,
+                hard_state,
+                snapshot,
+                compacted,
+                compacted_generation,
+                watermark,
+            },
         }
     }
 
@@ -41,7 +56,11 @@ impl Image {
             bytes += entry.record_len();
             first || bytes <= bytes_max
         };
-        self.entries().range(range).take_while(fits).map(|(_, entry)| entry.clone()).collect()
+        self.entries()
+            .range(range)
+            .take_while(fits)
+            .map(|(_, entry)| entry.clone())
+            .collect()
     }
 
     /// Returns whether both images are equal, ignoring the watermark, which is only a hint.
@@ -56,8 +75,16 @@ impl Image {
 
     /// Returns whether the log contains the entry with this index and fingerprint, or a snapshot covers the index.
     pub(crate) fn covers(&self, index: Index, expected: (u32, u64)) -> bool {
-        let in_log = self.entries().get(&index).is_some_and(|entry| fingerprint(entry) == expected);
-        in_log || self.summary.snapshot.as_ref().is_some_and(|mark| mark.index >= index)
+        let in_log = self
+            .entries()
+            .get(&index)
+            .is_some_and(|entry| fingerprint(entry) == expected);
+        in_log
+            || self
+                .summary
+                .snapshot
+                .as_ref()
+                .is_some_and(|mark| mark.index >= index)
     }
 
     /// Returns the log summary.

@@ -22,7 +22,11 @@ pub(crate) struct Journal {
 
 impl Journal {
     pub(crate) fn new(lines_max: usize, prints: bool) -> Self {
-        Self { lines_max, prints, ..Self::default() }
+        Self {
+            lines_max,
+            prints,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn start_recording(&mut self, recording: Recording, describe: DescribeFrame) {
@@ -35,7 +39,9 @@ impl Journal {
 
     /// Returns the last `count` lines, oldest first.
     pub(crate) fn last_lines(&self, count: usize) -> impl Iterator<Item = &String> {
-        self.lines.iter().skip(self.lines.len().saturating_sub(count))
+        self.lines
+            .iter()
+            .skip(self.lines.len().saturating_sub(count))
     }
 
     /// Adds a line, and records an event with the same text.
@@ -63,7 +69,12 @@ impl Journal {
             self.lines.pop_front();
         }
         let micros = now.0 / 1000;
-        let line = format!("{:>6}.{:06} s  {}", micros / 1_000_000, micros % 1_000_000, text());
+        let line = format!(
+            "{:>6}.{:06} s  {}",
+            micros / 1_000_000,
+            micros % 1_000_000,
+            text()
+        );
         if self.prints {
             eprintln!("{line}");
         }
@@ -78,14 +89,36 @@ impl Journal {
     }
 
     /// Records the violation that ends the run. The viewer opens at this event.
-    pub(crate) fn violation(&mut self, now: Time, node: Option<NodeId>, text: impl FnOnce() -> String) {
-        self.record(|| Event::when(now, Kind::Violation).on_optional(node).saying(text()));
+    pub(crate) fn violation(
+        &mut self,
+        now: Time,
+        node: Option<NodeId>,
+        text: impl FnOnce() -> String,
+    ) {
+        self.record(|| {
+            Event::when(now, Kind::Violation)
+                .on_optional(node)
+                .saying(text())
+        });
     }
 
-    pub(super) fn frame_sent(&mut self, now: Time, from: NodeId, to: NodeId, id: u64, frame: &Frame) {
-        let Some((recording, describe)) = &mut self.recording else { return };
+    pub(super) fn frame_sent(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        to: NodeId,
+        id: u64,
+        frame: &Frame,
+    ) {
+        let Some((recording, describe)) = &mut self.recording else {
+            return;
+        };
         let (text, entries) = describe(frame.clone());
-        let event = Event::when(now, Kind::Send).on(from).with(to).numbered(id).saying(text);
+        let event = Event::when(now, Kind::Send)
+            .on(from)
+            .with(to)
+            .numbered(id)
+            .saying(text);
         recording.push(match entries {
             Some(entries) => event.about(entries.start().0, entries.end().0),
             None => event,
@@ -93,10 +126,28 @@ impl Journal {
     }
 
     pub(super) fn frame_received(&mut self, now: Time, from: NodeId, to: NodeId, id: u64) {
-        self.record(|| Event::when(now, Kind::Receive).on(to).with(from).numbered(id));
+        self.record(|| {
+            Event::when(now, Kind::Receive)
+                .on(to)
+                .with(from)
+                .numbered(id)
+        });
     }
 
-    pub(super) fn frame_dropped(&mut self, now: Time, from: NodeId, to: NodeId, id: u64, cause: &str) {
-        self.record(|| Event::when(now, Kind::Drop).on(from).with(to).numbered(id).saying(cause));
+    pub(super) fn frame_dropped(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        to: NodeId,
+        id: u64,
+        cause: &str,
+    ) {
+        self.record(|| {
+            Event::when(now, Kind::Drop)
+                .on(from)
+                .with(to)
+                .numbered(id)
+                .saying(cause)
+        });
     }
 }

@@ -116,7 +116,13 @@ pub(crate) struct Packet {
 impl Packet {
     /// Returns a packet that bypasses the sender and the link model. No send event has its id.
     pub(crate) const fn injected(from: NodeId, to: NodeId, frame: Frame) -> Self {
-        Self { from, to, frame, connection: 0, id: 0 }
+        Self {
+            from,
+            to,
+            frame,
+            connection: 0,
+            id: 0,
+        }
     }
 }
 
@@ -165,14 +171,22 @@ impl Network {
     }
 
     /// Sets the extra delay of each frame between 2 nodes, in both directions. It remains when the model is replaced.
-    pub(crate) fn set_extra_delay(&mut self, a: NodeId, b: NodeId, delay: &RangeInclusive<Duration>) {
-        self.extra_delays.extend([(a, b), (b, a)].map(|link| (link, delay.clone())));
+    pub(crate) fn set_extra_delay(
+        &mut self,
+        a: NodeId,
+        b: NodeId,
+        delay: &RangeInclusive<Duration>,
+    ) {
+        self.extra_delays
+            .extend([(a, b), (b, a)].map(|link| (link, delay.clone())));
     }
 
     /// Replaces the model, and any temporary model, for the frames that are sent from now on. No link stays slow.
     pub(crate) fn set_model(&mut self, model: LinkModel) {
         (self.model, self.temporary_model) = (model, None);
-        self.links.values_mut().for_each(|link| link.is_slow = false);
+        self.links
+            .values_mut()
+            .for_each(|link| link.is_slow = false);
     }
 
     /// Replaces the model for the frames that are sent before `until`.
@@ -182,7 +196,10 @@ impl Network {
 
     /// Returns whether frames may be lost on links that are not cut, or late frames are still in flight.
     pub(crate) fn is_unreliable(&self, now: Duration) -> bool {
-        let temporary_until = self.temporary_model.as_ref().map_or(Duration::ZERO, |(_, until)| *until);
+        let temporary_until = self
+            .temporary_model
+            .as_ref()
+            .map_or(Duration::ZERO, |(_, until)| *until);
         now < self.late_until.max(temporary_until) || self.model.loss_one_in != 0
     }
 
@@ -198,12 +215,18 @@ impl Network {
         let (now, id, from, to) = (queue.now(), self.counts.sent, outgoing.from, outgoing.to);
         journal.frame_sent(now, from, to, id, &outgoing.frame);
         let arrivals = self.draw_arrivals(queue.elapsed(), &outgoing);
-        let arrivals =
-            arrivals.inspect_err(|cause| journal.frame_dropped(now, from, to, id, cause.as_str()))?;
+        let arrivals = arrivals
+            .inspect_err(|cause| journal.frame_dropped(now, from, to, id, cause.as_str()))?;
         let link = self.links.entry((from, to)).or_default();
         for arrival in arrivals.into_iter().flatten() {
             link.in_flight += 1;
-            let packet = Packet { from, to, frame: outgoing.frame.clone(), connection: link.connection, id };
+            let packet = Packet {
+                from,
+                to,
+                frame: outgoing.frame.clone(),
+                connection: link.connection,
+                id,
+            };
             queue.schedule_at(arrival, packet.into());
         }
         Ok(())
@@ -215,8 +238,16 @@ impl Network {
         now: Duration,
         outgoing: &Outgoing,
     ) -> Result<[Option<Duration>; 2], DropCause> {
-        let Self { random, counts, late_until, .. } = self;
-        let temporary = self.temporary_model.as_ref().filter(|(_, until)| now < *until);
+        let Self {
+            random,
+            counts,
+            late_until,
+            ..
+        } = self;
+        let temporary = self
+            .temporary_model
+            .as_ref()
+            .filter(|(_, until)| now < *until);
         let model = temporary.map_or(&self.model, |(model, _)| model);
         let link = self.links.entry((outgoing.from, outgoing.to)).or_default();
         if now < link.cut_until {
@@ -236,7 +267,10 @@ impl Network {
             return Err(DropCause::QueueFull);
         }
         let extra_delay = self.extra_delays.get(&(outgoing.from, outgoing.to));
-        let now = now + extra_delay.map_or(Duration::ZERO, |delay| Resolution::Micros.uniform(random, delay));
+        let now = now
+            + extra_delay.map_or(Duration::ZERO, |delay| {
+                Resolution::Micros.uniform(random, delay)
+            });
         let (original, duplicate) = match model.order {
             FrameOrder::Unordered => {
                 let transfer = Duration::from_micros(outgoing.frame.len() as u64 / BYTES_PER_MICRO);
@@ -247,25 +281,36 @@ impl Network {
                     }
                     if random.one_in(model.late_one_in) {
                         counts.delayed += 1;
-                        delay += Resolution::Micros.uniform(random, &(Duration::ZERO..=model.late_max));
+                        delay +=
+                            Resolution::Micros.uniform(random, &(Duration::ZERO..=model.late_max));
                     }
                     now + delay
                 };
-                (arrival(random), random.one_in(model.duplicate_one_in).then(|| arrival(random)))
+                (
+                    arrival(random),
+                    random
+                        .one_in(model.duplicate_one_in)
+                        .then(|| arrival(random)),
+                )
             }
             FrameOrder::FifoPerLane => {
                 let last = &mut link.last_arrivals[outgoing.lane as usize];
                 *last = (now + Resolution::Nanos.uniform(random, &model.delay)).max(*last);
                 let in_order = *last;
-                let (is_late, is_duplicated) =
-                    (random.one_in(model.late_one_in), random.one_in(model.duplicate_one_in));
+                let (is_late, is_duplicated) = (
+                    random.one_in(model.late_one_in),
+                    random.one_in(model.duplicate_one_in),
+                );
                 let mut late = || {
                     let arrival = in_order + skewed(random, model.late_max);
                     counts.delayed += 1;
                     *late_until = arrival.max(*late_until);
                     arrival
                 };
-                (if is_late { late() } else { in_order }, is_duplicated.then(late))
+                (
+                    if is_late { late() } else { in_order },
+                    is_duplicated.then(late),
+                )
             }
         };
         counts.duplicated += u64::from(duplicate.is_some());
@@ -280,12 +325,21 @@ impl Network {
         queue: &EventQueue<E>,
         journal: &mut Journal,
     ) -> Option<Frame> {
-        let Packet { from, to, frame, connection, id } = packet;
+        let Packet {
+            from,
+            to,
+            frame,
+            connection,
+            id,
+        } = packet;
         let link = self.links.entry((from, to)).or_default();
         link.in_flight = link.in_flight.saturating_sub(1);
         let is_broken = link.connection != connection;
         self.counts.broken += u64::from(is_broken);
-        if let Some(cause) = is_broken.then_some(DropCause::ConnectionBroken).or(rejection) {
+        if let Some(cause) = is_broken
+            .then_some(DropCause::ConnectionBroken)
+            .or(rejection)
+        {
             journal.frame_dropped(queue.now(), from, to, id, cause.as_str());
             return None;
         }
@@ -310,12 +364,16 @@ impl Network {
     pub(crate) fn partition(&mut self, links: &[DirectedLink]) {
         self.counts.partitions += 1;
         self.heal();
-        links.iter().for_each(|(from, to)| self.cut(*from, *to, Duration::MAX));
+        links
+            .iter()
+            .for_each(|(from, to)| self.cut(*from, *to, Duration::MAX));
     }
 
     /// Ends all cuts.
     pub(crate) fn heal(&mut self) {
-        self.links.values_mut().for_each(|link| link.cut_until = Duration::ZERO);
+        self.links
+            .values_mut()
+            .for_each(|link| link.cut_until = Duration::ZERO);
     }
 
     pub(crate) fn is_cut(&self, from: NodeId, to: NodeId, now: Duration) -> bool {
@@ -332,6 +390,8 @@ impl Network {
     }
 
     fn cut_until(&self, from: NodeId, to: NodeId) -> Duration {
-        self.links.get(&(from, to)).map_or(Duration::ZERO, |link| link.cut_until)
+        self.links
+            .get(&(from, to))
+            .map_or(Duration::ZERO, |link| link.cut_until)
     }
 }

@@ -20,19 +20,35 @@ pub(crate) fn links_where(
 }
 
 /// Draws a partition of any of 6 shapes. Returns the name of the shape, too.
-pub(crate) fn any_shape(nodes: &[NodeId], random: &mut Random) -> (&'static str, Vec<DirectedLink>) {
+pub(crate) fn any_shape(
+    nodes: &[NodeId],
+    random: &mut Random,
+) -> (&'static str, Vec<DirectedLink>) {
     let count = nodes.len();
     let (shape, chosen) = (random.below(6), random.below(count as u64) as usize);
     let side: Vec<bool> = nodes.iter().map(|_| random.one_in(2)).collect();
     match shape {
         0 => ("halves", links_where(nodes, |i, j| side[i] != side[j])),
-        1 => ("one node off", links_where(nodes, |i, j| (i == chosen) != (j == chosen))),
+        1 => (
+            "one node off",
+            links_where(nodes, |i, j| (i == chosen) != (j == chosen)),
+        ),
         2 => ("one way", links_where(nodes, |i, _| i == chosen)),
-        3 => ("bridge", links_where(nodes, |i, j| side[i] != side[j] && i != chosen && j != chosen)),
-        4 => ("ring", links_where(nodes, |i, j| (i + 1) % count != j && (j + 1) % count != i)),
+        3 => (
+            "bridge",
+            links_where(nodes, |i, j| {
+                side[i] != side[j] && i != chosen && j != chosen
+            }),
+        ),
+        4 => (
+            "ring",
+            links_where(nodes, |i, j| (i + 1) % count != j && (j + 1) % count != i),
+        ),
         _ => (
             "some one way",
-            links_where(nodes, |i, j| (i + chosen) % count < (j + chosen) % count && side[i]),
+            links_where(nodes, |i, j| {
+                (i + chosen) % count < (j + chosen) % count && side[i]
+            }),
         ),
     }
 }
@@ -45,15 +61,24 @@ pub(crate) fn around(
     is_complete: bool,
     random: &mut Random,
 ) -> Vec<DirectedLink> {
-    let side: Vec<bool> = nodes.iter().map(|other| *other == node || random.one_in(4)).collect();
+    let side: Vec<bool> = nodes
+        .iter()
+        .map(|other| *other == node || random.one_in(4))
+        .collect();
     if is_complete {
         links_where(nodes, |i, j| side[i] != side[j])
     } else {
-        links_where(nodes, |i, j| (nodes[i] == node) != (nodes[j] == node) && random.one_in(2))
+        links_where(nodes, |i, j| {
+            (nodes[i] == node) != (nodes[j] == node) && random.one_in(2)
+        })
     }
 }
 
 /// Formats links as `1→2, 1→3`.
 pub(crate) fn describe(links: &[DirectedLink]) -> String {
-    links.iter().map(|(from, to)| format!("{from}\u{2192}{to}")).collect::<Vec<_>>().join(", ")
+    links
+        .iter()
+        .map(|(from, to)| format!("{from}\u{2192}{to}"))
+        .collect::<Vec<_>>()
+        .join(", ")
 }

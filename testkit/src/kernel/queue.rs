@@ -18,7 +18,11 @@ pub(crate) struct EventQueue<E> {
 
 impl<E> Default for EventQueue<E> {
     fn default() -> Self {
-        Self { now: Duration::ZERO, events: BTreeMap::new(), last_sequence: 0 }
+        Self {
+            now: Duration::ZERO,
+            events: BTreeMap::new(),
+            last_sequence: 0,
+        }
     }
 }
 
@@ -63,7 +67,11 @@ impl<E> EventQueue<E> {
 
     /// Pops the next event if it is due by `end`. Advances time to `end` if no event is due by then.
     pub(crate) fn pop_until(&mut self, end: Duration) -> Option<(EventKey, E)> {
-        if self.events.first_key_value().is_some_and(|((due, _), _)| *due <= end) {
+        if self
+            .events
+            .first_key_value()
+            .is_some_and(|((due, _), _)| *due <= end)
+        {
             return self.pop();
         }
         self.now = self.now.max(end);

@@ -17,7 +17,10 @@ pub(crate) struct FaultSchedule {
 
 impl FaultSchedule {
     pub(crate) fn skipping(skip: u64) -> Self {
-        Self { skip, ..Self::default() }
+        Self {
+            skip,
+            ..Self::default()
+        }
     }
 
     /// Numbers the next fault. Returns false if that fault is to be skipped.
@@ -50,6 +53,10 @@ impl FaultSchedule {
 }
 
 /// Draws the time until the next of a series of events that are `mean` apart on average. The result is never zero.
-pub(crate) fn draw_interval(random: &mut Random, mean: Duration, resolution: Resolution) -> Duration {
+pub(crate) fn draw_interval(
+    random: &mut Random,
+    mean: Duration,
+    resolution: Resolution,
+) -> Duration {
     resolution.uniform(random, &(resolution.unit()..=mean.saturating_mul(2)))
 }

@@ -15,7 +15,13 @@ pub(crate) struct Shrinker<P, V, F> {
 
 impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
     pub(crate) const fn new(plan: P, failure: V, runs_max: u64, reproduce: F) -> Self {
-        Self { plan, failure, runs: 0, runs_max, reproduce }
+        Self {
+            plan,
+            failure,
+            runs: 0,
+            runs_max,
+            reproduce,
+        }
     }
 
     /// Runs `candidate`, and keeps it if it reproduces the failure. Returns whether it was kept.
@@ -24,7 +30,9 @@ impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
             return false;
         }
         self.runs += 1;
-        let Some(failure) = (self.reproduce)(&candidate) else { return false };
+        let Some(failure) = (self.reproduce)(&candidate) else {
+            return false;
+        };
         (self.plan, self.failure) = (candidate, failure);
         true
     }
@@ -46,7 +54,11 @@ impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
 
     /// Sets as many bits as possible in the plan's mask of skipped faults: halves of the mask first, then ever smaller blocks.
     /// `get` reads the mask, and `with_value` returns a plan with another mask.
-    pub(crate) fn skip_faults(&mut self, get: impl Fn(&P) -> u64, with_value: impl Fn(&P, u64) -> P) {
+    pub(crate) fn skip_faults(
+        &mut self,
+        get: impl Fn(&P) -> u64,
+        with_value: impl Fn(&P, u64) -> P,
+    ) {
         for width in [32, 16, 8, 4, 2, 1] {
             for first in (0..u64::BITS).step_by(width) {
                 let (skip, block) = (get(&self.plan), ((1 << width) - 1) << first);

@@ -41,15 +41,27 @@ impl Fixture {
     }
 
     fn send(&mut self, number: u8) -> Result<(), DropCause> {
-        let frame = Frame { head: vec![number].into(), body: Bytes::new() };
-        let outgoing = Outgoing { from: FROM, to: TO, lane: Lane::Data, frame, is_connected: true };
-        self.network.send(outgoing, &mut self.queue, &mut self.journal)
+        let frame = Frame {
+            head: vec![number].into(),
+            body: Bytes::new(),
+        };
+        let outgoing = Outgoing {
+            from: FROM,
+            to: TO,
+            lane: Lane::Data,
+            frame,
+            is_connected: true,
+        };
+        self.network
+            .send(outgoing, &mut self.queue, &mut self.journal)
     }
 
     fn receive_all(&mut self) -> Vec<u8> {
         let mut numbers = Vec::new();
         while let Some((_, packet)) = self.queue.pop() {
-            let frame = self.network.receive(packet, None, &self.queue, &mut self.journal);
+            let frame = self
+                .network
+                .receive(packet, None, &self.queue, &mut self.journal);
             numbers.extend(frame.map(|frame| frame.head[0]));
         }
         numbers
@@ -64,12 +76,19 @@ fn queue_equal_due_times_pop_in_scheduling_order() {
     }
     let popped: String = std::iter::from_fn(|| Some(queue.pop_until(2 * SECOND)?.1)).collect();
     assert_eq!((popped.as_str(), queue.elapsed()), ("ab", 2 * SECOND));
-    assert_eq!(queue.schedule_at(SECOND, 'd').0, 2 * SECOND, "time never goes back");
+    assert_eq!(
+        queue.schedule_at(SECOND, 'd').0,
+        2 * SECOND,
+        "time never goes back"
+    );
 }
 
 #[test]
 fn network_only_fifo_links_keep_frame_order() {
-    for (order, is_sorted) in [(FrameOrder::FifoPerLane, true), (FrameOrder::Unordered, false)] {
+    for (order, is_sorted) in [
+        (FrameOrder::FifoPerLane, true),
+        (FrameOrder::Unordered, false),
+    ] {
         let mut fixture = Fixture::new(order, 0);
         (0..50).for_each(|number| fixture.send(number).unwrap());
         let received = fixture.receive_all();
@@ -80,7 +99,10 @@ fn network_only_fifo_links_keep_frame_order() {
 #[test]
 fn network_full_broken_or_cut_link_drops_frames() {
     let mut fixture = Fixture::new(FrameOrder::Unordered, 1);
-    assert_eq!([fixture.send(0), fixture.send(1)], [Ok(()), Err(DropCause::QueueFull)]);
+    assert_eq!(
+        [fixture.send(0), fixture.send(1)],
+        [Ok(()), Err(DropCause::QueueFull)]
+    );
     fixture.network.break_connection(TO, FROM);
     assert!(fixture.receive_all().is_empty());
     fixture.network.cut(FROM, TO, 5 * SECOND);
@@ -94,7 +116,11 @@ fn network_full_broken_or_cut_link_drops_frames() {
 fn schedule_skipping_one_fault_leaves_others_unchanged() {
     let draws = |skip| {
         let mut schedule = FaultSchedule::skipping(skip);
-        [(); 3].map(|()| schedule.admit_with_stream(&Random::new(1)).map(|mut random| random.next()))
+        [(); 3].map(|()| {
+            schedule
+                .admit_with_stream(&Random::new(1))
+                .map(|mut random| random.next())
+        })
     };
     let [first, _, third] = draws(0);
     assert_eq!(draws(0b10), [first, None, third]);

@@ -17,14 +17,28 @@ fn sequential_history_fails_only_on_stale_read() {
         Call::read(6, 7, Some(6)),
     ];
     assert!(is_linearizable(&good));
-    let stale = [Call::write(0, Some(1), 5), Call::write(2, Some(3), 6), Call::read(4, 5, Some(5))];
-    assert_eq!(check(&stale), Err(NotLinearizable::BothFirst { one: Some(5), other: Some(6) }));
+    let stale = [
+        Call::write(0, Some(1), 5),
+        Call::write(2, Some(3), 6),
+        Call::read(4, 5, Some(5)),
+    ];
+    assert_eq!(
+        check(&stale),
+        Err(NotLinearizable::BothFirst {
+            one: Some(5),
+            other: Some(6)
+        })
+    );
 }
 
 #[test]
 fn overlapping_calls_need_one_consistent_order() {
     let write = Call::write(0, Some(10), 1);
-    assert!(is_linearizable(&[write, Call::read(1, 2, None), Call::read(3, 4, Some(1))]));
+    assert!(is_linearizable(&[
+        write,
+        Call::read(1, 2, None),
+        Call::read(3, 4, Some(1))
+    ]));
     assert!(
         !is_linearizable(&[write, Call::read(1, 2, Some(1)), Call::read(3, 4, None)]),
         "a read saw the write, and a later read missed it"
@@ -34,7 +48,11 @@ fn overlapping_calls_need_one_consistent_order() {
 #[test]
 fn reads_seeing_writes_in_different_orders_fail() {
     let writes = [Call::write(0, Some(100), 1), Call::write(0, Some(100), 2)];
-    let reads = [Call::read(10, 11, Some(1)), Call::read(12, 13, Some(2)), Call::read(14, 15, Some(1))];
+    let reads = [
+        Call::read(10, 11, Some(1)),
+        Call::read(12, 13, Some(2)),
+        Call::read(14, 15, Some(1)),
+    ];
     assert!(!is_linearizable(&[&writes[..], &reads[..]].concat()));
     assert!(is_linearizable(&[&writes[..], &reads[..2]].concat()));
 }
@@ -42,7 +60,11 @@ fn reads_seeing_writes_in_different_orders_fail() {
 #[test]
 fn write_without_response_applies_at_most_once_after_invocation() {
     let lost = Call::write(5, None, 9);
-    assert!(is_linearizable(&[lost, Call::read(6, 7, None), Call::read(100, 101, Some(9))]));
+    assert!(is_linearizable(&[
+        lost,
+        Call::read(6, 7, None),
+        Call::read(100, 101, Some(9))
+    ]));
     assert!(is_linearizable(&[lost, Call::read(100, 101, None)]));
     assert!(
         !is_linearizable(&[Call::read(1, 2, Some(9)), lost]),
@@ -59,9 +81,15 @@ fn write_without_response_applies_at_most_once_after_invocation() {
 #[test]
 fn unwritten_or_duplicate_value_fails() {
     let history = [Call::write(0, Some(1), 5), Call::read(2, 3, Some(6))];
-    assert_eq!(check(&history), Err(NotLinearizable::FromNowhere { value: Some(6) }));
+    assert_eq!(
+        check(&history),
+        Err(NotLinearizable::FromNowhere { value: Some(6) })
+    );
     let twice = [Call::write(0, Some(1), 5), Call::write(2, Some(3), 5)];
-    assert_eq!(check(&twice), Err(NotLinearizable::WrittenTwice { value: 5 }));
+    assert_eq!(
+        check(&twice),
+        Err(NotLinearizable::WrittenTwice { value: 5 })
+    );
 }
 
 /// Returns whether some order of the calls in `left` is consistent with real time and explains all reads, by brute force.
@@ -69,7 +97,11 @@ fn brute_force(calls: &[Call], left: &mut Vec<usize>, value: Option<u64>) -> boo
     if left.iter().all(|at| calls[*at].answered.is_none()) {
         return true;
     }
-    let soonest = left.iter().filter_map(|at| calls[*at].answered).min().unwrap_or(u64::MAX);
+    let soonest = left
+        .iter()
+        .filter_map(|at| calls[*at].answered)
+        .min()
+        .unwrap_or(u64::MAX);
     for position in 0..left.len() {
         let call = calls[left[position]];
         let value = match call.action {
@@ -109,7 +141,10 @@ fn small_histories_match_brute_force() {
         assert_eq!(is_linearizable(&calls), expected, "{calls:?}");
         if expected { good += 1 } else { bad += 1 }
     }
-    assert!(good > 300 && bad > 300, "{good} good, {bad} bad: the test is vacuous");
+    assert!(
+        good > 300 && bad > 300,
+        "{good} good, {bad} bad: the test is vacuous"
+    );
 }
 
 /// Returns a linearizable history of `count` calls by `clients` concurrent clients.
@@ -123,8 +158,10 @@ fn recorded(count: u64, clients: u64, random: &mut Random) -> Vec<Call> {
         let from = now.max(free[client]);
         // The call takes effect at `now`, or when its client is free.
         now = from;
-        let (invoked, answered) =
-            (from.saturating_sub(random.below(4)).max(free[client]), from + random.below(8));
+        let (invoked, answered) = (
+            from.saturating_sub(random.below(4)).max(free[client]),
+            from + random.below(8),
+        );
         free[client] = answered + 1;
         if random.one_in(2) {
             value = Some(op);
@@ -144,9 +181,20 @@ fn history_of_10_000_calls_is_checked() {
         let mut calls = recorded(10_000, 8, &mut random);
         assert_eq!(check(&calls), Ok(()));
         // Adds a stale read of the first written value.
-        let (first, last) =
-            (calls.iter().find(|call| matches!(call.action, Action::Write(_))).copied(), calls.len() - 1);
-        let Some(Call { action: Action::Write(old), .. }) = first else { panic!("the history has a write") };
+        let (first, last) = (
+            calls
+                .iter()
+                .find(|call| matches!(call.action, Action::Write(_)))
+                .copied(),
+            calls.len() - 1,
+        );
+        let Some(Call {
+            action: Action::Write(old),
+            ..
+        }) = first
+        else {
+            panic!("the history has a write")
+        };
         let end = calls[last].invoked + 1000;
         calls.push(Call::read(end, end + 1, Some(old)));
         assert!(!is_linearizable(&calls));

@@ -20,7 +20,10 @@ impl EngineDisk {
     pub fn of(image: Image) -> Self {
         Self {
             view: image.clone(),
-            writes: Writes { durable: image, ..Writes::default() },
+            writes: Writes {
+                durable: image,
+                ..Writes::default()
+            },
             ..Self::default()
         }
     }
@@ -38,7 +41,9 @@ impl EngineDisk {
 
     /// Makes the oldest write durable.
     pub fn complete(&mut self) -> Option<WriteSeq> {
-        self.writes.complete().inspect(|seq| self.durable_seq = *seq)
+        self.writes
+            .complete()
+            .inspect(|seq| self.durable_seq = *seq)
     }
 
     /// Discards all writes that are not durable.
@@ -59,9 +64,15 @@ impl EngineDisk {
 
     /// Returns the entries for a message: those in `range`, up to the first hole or the size limit.
     pub(crate) fn read(&self, range: EntryRange) -> Vec<Entry> {
-        let entries = self.view.read(range.first..range.last.next(), range.bytes_max);
+        let entries = self
+            .view
+            .read(range.first..range.last.next(), range.bytes_max);
         let follows = |(index, entry): &(Index, Entry)| entry.index == *index;
         let indices = (range.first.0..).map(Index);
-        indices.zip(entries).take_while(follows).map(|(_, entry)| entry).collect()
+        indices
+            .zip(entries)
+            .take_while(follows)
+            .map(|(_, entry)| entry)
+            .collect()
     }
 }

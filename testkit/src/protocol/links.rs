@@ -16,7 +16,12 @@ pub struct Links(BTreeSet<(u64, u64)>);
 impl Links {
     /// Returns the links between these pairs of members.
     pub fn between(pairs: impl IntoIterator<Item = (u64, u64)>) -> Self {
-        Self(pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).collect())
+        Self(
+            pairs
+                .into_iter()
+                .flat_map(|(a, b)| [(a, b), (b, a)])
+                .collect(),
+        )
     }
 
     /// Returns a star: `hub` reaches all `others`, and they reach only `hub`.
@@ -79,7 +84,9 @@ impl<E: Engine> Cluster<E> {
             }
             self.run_on(STEP, links);
             took += STEP;
-            let leader = self.leader().filter(|leader| 2 * links.reach(*leader) > self.members.len());
+            let leader = self
+                .leader()
+                .filter(|leader| 2 * links.reach(*leader) > self.members.len());
             if let Some(leader) = leader.filter(|_| self.committed.len() > before) {
                 return Some((leader, took));
             }
@@ -91,6 +98,10 @@ impl<E: Engine> Cluster<E> {
     pub fn assert_stays(&mut self, links: &Links, leader: u64) {
         let round = self.round(leader);
         self.run_on(timing().election_timeout_max * 5, links);
-        assert_eq!((self.leader(), self.round(leader)), (Some(leader), round), "leadership bounces");
+        assert_eq!(
+            (self.leader(), self.round(leader)),
+            (Some(leader), round),
+            "leadership bounces"
+        );
     }
 }

@@ -17,8 +17,8 @@ mod steps;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use consensus_api::{
-    Effects, Engine, Entry, EntryKind, Event, FlowLimits, Generation, Index, Membership, NodeId, Outcome,
-    ProposalId, ReadId, Refusal, Setup, SnapshotMark, StartError, Time, Timing, WriteSeq,
+    Effects, Engine, Entry, EntryKind, Event, FlowLimits, Generation, Index, Membership, NodeId,
+    Outcome, ProposalId, ReadId, Refusal, Setup, SnapshotMark, StartError, Time, Timing, WriteSeq,
 };
 
 pub use crate::cluster::Image;
@@ -169,14 +169,17 @@ impl<E: Engine> Cluster<E> {
             sequence: 0,
             laws: 0,
         };
-        initial_members.members().for_each(|node| cluster.add(node.0, Image::default()));
+        initial_members
+            .members()
+            .for_each(|node| cluster.add(node.0, Image::default()));
         cluster
     }
 
     /// Adds or replaces member `id`, with `image` on its disk, and starts it.
     pub fn add(&mut self, id: u64, image: Image) {
         for entry in image.entries().values() {
-            self.proposed.insert((entry.index, entry.generation), value(entry));
+            self.proposed
+                .insert((entry.index, entry.generation), value(entry));
         }
         let member = EngineMember {
             engine: None,
@@ -223,7 +226,9 @@ impl<E: Engine> Cluster<E> {
     pub fn restart(&mut self, id: u64) {
         self.crash(id);
         self.member_mut(id).incarnation += 1;
-        let engine = self.recover(self.setup(id)).expect("the engine recovers from its disk");
+        let engine = self
+            .recover(self.setup(id))
+            .expect("the engine recovers from its disk");
         engine.check();
         let member = self.member_mut(id);
         member.effects = Effects::new();
@@ -236,7 +241,9 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the setup that a member's engine gets at a start.
     pub fn setup(&self, id: u64) -> Setup<E::Options> {
-        let EngineMember { now, incarnation, .. } = self.member(id);
+        let EngineMember {
+            now, incarnation, ..
+        } = self.member(id);
         Setup {
             node: NodeId(id),
             founders: self.initial_members_of(id),
@@ -258,7 +265,11 @@ impl<E: Engine> Cluster<E> {
     }
 
     fn initial_members_of(&self, id: u64) -> Membership {
-        if self.joining.contains(&id) { Membership::default() } else { self.founders.clone() }
+        if self.joining.contains(&id) {
+            Membership::default()
+        } else {
+            self.founders.clone()
+        }
     }
 
     /// Returns member `id`. Panics if there is no such member.
@@ -273,7 +284,10 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the engine of a member. Panics if the member is down.
     pub fn engine(&self, id: u64) -> &E {
-        self.member(id).engine.as_ref().expect("the member is running")
+        self.member(id)
+            .engine
+            .as_ref()
+            .expect("the member is running")
     }
 
     /// Returns whether a member is running.

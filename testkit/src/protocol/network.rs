@@ -23,13 +23,22 @@ impl<E: Engine> Cluster<E> {
         assert_eq!(message, packet.message);
         if self.members.contains_key(&packet.to) {
             let from = NodeId(packet.from);
-            self.step(packet.to, Event::Message { from, message, entries: &mut packet.entries.clone() });
+            self.step(
+                packet.to,
+                Event::Message {
+                    from,
+                    message,
+                    entries: &mut packet.entries.clone(),
+                },
+            );
         }
     }
 
     /// Removes and returns the packets in flight for which `which` is true.
     pub fn take(&mut self, which: impl Fn(&Packet<E::Message>) -> bool) -> Vec<Packet<E::Message>> {
-        let (taken, left) = std::mem::take(&mut self.packets).into_iter().partition(which);
+        let (taken, left) = std::mem::take(&mut self.packets)
+            .into_iter()
+            .partition(which);
         self.packets = left;
         taken
     }
@@ -40,7 +49,10 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Delivers and returns the packets in flight for which `which` is true. The packets that they cause stay in flight.
-    pub fn deliver_only(&mut self, which: impl Fn(&Packet<E::Message>) -> bool) -> Vec<Packet<E::Message>> {
+    pub fn deliver_only(
+        &mut self,
+        which: impl Fn(&Packet<E::Message>) -> bool,
+    ) -> Vec<Packet<E::Message>> {
         let taken = self.take(which);
         taken.iter().for_each(|packet| self.deliver(packet));
         taken
@@ -52,7 +64,10 @@ impl<E: Engine> Cluster<E> {
     }
 
     /// Runs one message round like [`turn`](Self::turn), but delivers only the packets for which `which` is true.
-    pub fn turn_where(&mut self, which: impl Fn(&Packet<E::Message>) -> bool) -> Vec<Packet<E::Message>> {
+    pub fn turn_where(
+        &mut self,
+        which: impl Fn(&Packet<E::Message>) -> bool,
+    ) -> Vec<Packet<E::Message>> {
         let delivered = self.deliver_only(which);
         self.complete_all_writes();
         delivered
@@ -88,7 +103,10 @@ impl<E: Engine> Cluster<E> {
         loop {
             let packets = std::mem::take(&mut self.packets);
             let idle = packets.is_empty();
-            for packet in packets.into_iter().filter(|packet| carries(packet.from, packet.to)) {
+            for packet in packets
+                .into_iter()
+                .filter(|packet| carries(packet.from, packet.to))
+            {
                 self.deliver(&packet);
             }
             let wrote = self.complete_all_writes();
@@ -104,7 +122,10 @@ impl<E: Engine> Cluster<E> {
         let member = self.member(id);
         let Some(engine) = &member.engine else { return };
         let is_early = engine.deadline() < member.started + timing().election_timeout_min;
-        if is_early && engine.membership().voters().len() > 1 && engine.standing().role == Role::Follower {
+        if is_early
+            && engine.membership().voters().len() > 1
+            && engine.standing().role == Role::Follower
+        {
             let (deadline, before) = (engine.deadline(), self.packets.len());
             let member = self.member_mut(id);
             member.now = member.now.max(deadline);
@@ -128,7 +149,11 @@ impl<E: Engine> Cluster<E> {
         for id in self.ids() {
             let member = self.member_mut(id);
             member.now = member.now + time;
-            if member.engine.as_ref().is_some_and(|engine| engine.deadline() <= member.now) {
+            if member
+                .engine
+                .as_ref()
+                .is_some_and(|engine| engine.deadline() <= member.now)
+            {
                 self.step(id, Event::Tick);
             }
         }
@@ -141,7 +166,9 @@ impl<E: Engine> Cluster<E> {
 
     /// Runs for `time`, and drops all packets from and to the members in `lost`.
     pub fn run_without(&mut self, time: Duration, lost: &[u64]) {
-        self.run_where(time, |from, to| !lost.contains(&from) && !lost.contains(&to));
+        self.run_where(time, |from, to| {
+            !lost.contains(&from) && !lost.contains(&to)
+        });
     }
 
     /// Runs for `time`, and drops the packets for which `carries(from, to)` is false.
@@ -162,7 +189,9 @@ impl<E: Engine> Cluster<E> {
 
     /// Advances every clock by the shortest election timeout, without a tick, so that every member would grant a vote.
     pub fn wait_long(&mut self) {
-        self.ids().into_iter().for_each(|id| self.advance(id, timing().election_timeout_min));
+        self.ids()
+            .into_iter()
+            .for_each(|id| self.advance(id, timing().election_timeout_min));
     }
 
     /// Lets the election timeout pass on all members, and makes `id` the first member to request votes.

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use consensus_api::{
-    Engine, Entry, EntryKind, Event, Generation, Incarnation, Index, LogTime, Membership, NodeId, Outcome,
-    PeerProgress, ProposalId, ReadId, Refusal, Role, SnapshotMark,
+    Engine, Entry, EntryKind, Event, Generation, Incarnation, Index, LogTime, Membership, NodeId,
+    Outcome, PeerProgress, ProposalId, ReadId, Refusal, Role, SnapshotMark,
 };
 
 use super::Cluster;
@@ -12,9 +12,19 @@ impl<E: Engine> Cluster<E> {
     /// Returns a new entry of member `id`, without proposing it.
     pub fn entry(&mut self, id: u64) -> Entry {
         self.sequence += 1;
-        let proposal = ProposalId { node: NodeId(id), incarnation: Incarnation(1), sequence: self.sequence };
+        let proposal = ProposalId {
+            node: NodeId(id),
+            incarnation: Incarnation(1),
+            sequence: self.sequence,
+        };
         let time = LogTime(self.sequence);
-        Entry::new(EntryKind::Commands, 0, proposal, time, Bytes::from_static(b"0123456789"))
+        Entry::new(
+            EntryKind::Commands,
+            0,
+            proposal,
+            time,
+            Bytes::from_static(b"0123456789"),
+        )
     }
 
     /// Returns a new entry with this index and generation.
@@ -80,20 +90,36 @@ impl<E: Engine> Cluster<E> {
     /// Requests a change to `membership`.
     pub fn change_to(&mut self, id: u64, membership: Membership) -> ProposalId {
         let proposal = self.entry(id).proposal;
-        self.step(id, Event::ChangeMembership { proposal, membership });
+        self.step(
+            id,
+            Event::ChangeMembership {
+                proposal,
+                membership,
+            },
+        );
         proposal
     }
 
     /// Requests a leadership transfer.
     pub fn transfer(&mut self, id: u64, to: Option<u64>) -> ProposalId {
         let proposal = self.entry(id).proposal;
-        self.step(id, Event::TransferLeadership { proposal, to: to.map(NodeId) });
+        self.step(
+            id,
+            Event::TransferLeadership {
+                proposal,
+                to: to.map(NodeId),
+            },
+        );
         proposal
     }
 
     /// Returns the outcomes that member `id` has reported for a request, in order.
     pub fn outcomes(&self, id: u64, proposal: ProposalId) -> Vec<Outcome> {
-        let outcomes = self.member(id).proposals.iter().filter(|(reported, _)| *reported == proposal);
+        let outcomes = self
+            .member(id)
+            .proposals
+            .iter()
+            .filter(|(reported, _)| *reported == proposal);
         outcomes.map(|(_, outcome)| *outcome).collect()
     }
 
@@ -107,12 +133,19 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns whether a request was accepted and then completed.
     pub fn is_completed(&self, id: u64, proposal: ProposalId) -> bool {
-        matches!(self.outcomes(id, proposal)[..], [Outcome::Accepted(_), Outcome::Completed])
+        matches!(
+            self.outcomes(id, proposal)[..],
+            [Outcome::Accepted(_), Outcome::Completed]
+        )
     }
 
     /// Returns the response of member `id` to a read: the read index, or a refusal.
     pub fn answer(&self, id: u64, read: u64) -> Option<Result<u64, Refusal>> {
-        let found = self.member(id).reads.iter().find(|(answered, _)| answered.0 == read);
+        let found = self
+            .member(id)
+            .reads
+            .iter()
+            .find(|(answered, _)| answered.0 == read);
         found.map(|(_, answer)| answer.map(|index| index.0))
     }
 
@@ -121,13 +154,24 @@ impl<E: Engine> Cluster<E> {
         let applied = self.member(id).applied;
         let summary = self.member(id).disk.view().outline();
         let generation = summary.generation_at(applied).unwrap_or_default();
-        let entry = summary.memberships().iter().rev().find(|entry| entry.index <= applied);
-        let snapshot_membership = summary.snapshot.as_ref().map(|mark| mark.membership.clone());
+        let entry = summary
+            .memberships()
+            .iter()
+            .rev()
+            .find(|entry| entry.index <= applied);
+        let snapshot_membership = summary
+            .snapshot
+            .as_ref()
+            .map(|mark| mark.membership.clone());
         let membership = match entry {
             Some(entry) => Membership::decode(&entry.body).expect("a membership entry decodes"),
             None => snapshot_membership.unwrap_or_else(|| self.initial_members_of(id)),
         };
-        let mark = SnapshotMark { index: applied, generation, membership };
+        let mark = SnapshotMark {
+            index: applied,
+            generation,
+            membership,
+        };
         let keep_from = Index(applied.0.saturating_sub(kept)).next();
         self.step(id, Event::SnapshotTaken { mark, keep_from });
     }
@@ -140,16 +184,45 @@ impl<E: Engine> Cluster<E> {
         generation: Generation,
         membership: &Membership,
     ) {
-        let mark = SnapshotMark { index: Index(index), generation, membership: membership.clone() };
-        self.step(to, Event::SnapshotReceived { from: NodeId(from), mark });
+        let mark = SnapshotMark {
+            index: Index(index),
+            generation,
+            membership: membership.clone(),
+        };
+        self.step(
+            to,
+            Event::SnapshotReceived {
+                from: NodeId(from),
+                mark,
+            },
+        );
     }
 
     /// Delivers the newest snapshot of `from` to `to`, and reports the transfer as complete to `from`.
     pub fn carry_snapshot(&mut self, from: u64, to: u64) {
-        let mark = self.member(from).disk.view().outline().snapshot.clone().expect("there is a snapshot");
+        let mark = self
+            .member(from)
+            .disk
+            .view()
+            .outline()
+            .snapshot
+            .clone()
+            .expect("there is a snapshot");
         let upto = Some(mark.index);
-        self.step(to, Event::SnapshotReceived { from: NodeId(from), mark });
-        self.step(from, Event::SnapshotSent { to: NodeId(to), upto });
+        self.step(
+            to,
+            Event::SnapshotReceived {
+                from: NodeId(from),
+                mark,
+            },
+        );
+        self.step(
+            from,
+            Event::SnapshotSent {
+                to: NodeId(to),
+                upto,
+            },
+        );
     }
 
     /// Returns a member's role.
@@ -174,20 +247,28 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the voters in a member's membership.
     pub fn voters(&self, id: u64) -> Vec<u64> {
-        self.engine(id).membership().voters().iter().map(|node| node.0).collect()
+        self.engine(id)
+            .membership()
+            .voters()
+            .iter()
+            .map(|node| node.0)
+            .collect()
     }
 
     /// Returns the running leader with the highest round.
     pub fn leader(&self) -> Option<u64> {
         let up = self.ids().into_iter().filter(|id| self.is_up(*id));
-        up.filter(|id| self.role(*id) == Role::Leader).max_by_key(|id| self.round(*id))
+        up.filter(|id| self.role(*id) == Role::Leader)
+            .max_by_key(|id| self.round(*id))
     }
 
     /// Returns a leader's replication progress for `peer`.
     pub fn progress(&self, leader: u64, peer: u64) -> PeerProgress {
         let mut all = Vec::new();
         self.engine(leader).progress(&mut all);
-        *all.iter().find(|progress| progress.peer == NodeId(peer)).expect("there is such a peer")
+        *all.iter()
+            .find(|progress| progress.peer == NodeId(peer))
+            .expect("there is such a peer")
     }
 
     /// Returns a member's entry at `index`, durable or pending.
@@ -197,7 +278,13 @@ impl<E: Engine> Cluster<E> {
 
     /// Returns the round of each entry in a member's log.
     pub fn rounds(&self, id: u64) -> Vec<u64> {
-        self.member(id).disk.view().entries().values().map(|entry| entry.generation.round).collect()
+        self.member(id)
+            .disk
+            .view()
+            .entries()
+            .values()
+            .map(|entry| entry.generation.round)
+            .collect()
     }
 
     /// Returns a member's log as one character per index: `C` for commands, `n` for a no-op, `M` for a membership or a digest, `.` for a hole.

@@ -1,6 +1,8 @@
 //! Steps an engine, executes its effects, and checks the invariants.
 
-use consensus_api::{After, Batch, Engine, Entry, Event, Generation, Index, NodeId, Op, Outgoing, Sent};
+use consensus_api::{
+    After, Batch, Engine, Entry, Event, Generation, Index, NodeId, Op, Outgoing, Sent,
+};
 
 use super::{Cluster, Packet, value};
 
@@ -8,7 +10,12 @@ use super::{Cluster, Packet, value};
 fn sent<M>(packet: &Packet<M>) -> Sent {
     let entries = &packet.entries;
     let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
-    Sent { to: NodeId(packet.to), first, last, bytes: entries.iter().map(Entry::record_len).sum() }
+    Sent {
+        to: NodeId(packet.to),
+        first,
+        last,
+        bytes: entries.iter().map(Entry::record_len).sum(),
+    }
 }
 
 impl<E: Engine> Cluster<E> {
@@ -28,18 +35,27 @@ impl<E: Engine> Cluster<E> {
 
     fn step_once(&mut self, id: u64, event: Event<'_, E::Message>) {
         let member = self.member_mut(id);
-        let Some(engine) = &mut member.engine else { return };
+        let Some(engine) = &mut member.engine else {
+            return;
+        };
         let before = engine.clone();
         engine.step(member.now, event, &mut member.effects);
         let mut checks = engine.check() + E::check_step(&before, engine);
-        let up: Vec<&E> = self.members.values().filter_map(|member| member.engine.as_ref()).collect();
+        let up: Vec<&E> = self
+            .members
+            .values()
+            .filter_map(|member| member.engine.as_ref())
+            .collect();
         checks += E::check_cluster(&up);
         self.laws += checks;
         self.execute_effects(id, before.standing().commit);
         // No client will propose an entry that could carry the unsent commit index, so flush it now.
         if self.member(id).engine.as_ref().is_some_and(E::has_news) {
             self.step(id, Event::Lull);
-            assert!(!self.engine(id).has_news(), "the engine still has an unsent commit index after a flush");
+            assert!(
+                !self.engine(id).has_news(),
+                "the engine still has an unsent commit index after a flush"
+            );
         }
     }
 
@@ -54,7 +70,9 @@ impl<E: Engine> Cluster<E> {
         let sends = std::mem::take(&mut effects.sends);
         member.proposals.append(&mut effects.proposals);
         member.reads.append(&mut effects.reads);
-        member.snapshots_needed.extend(effects.snapshots_needed.iter().map(|node| node.0));
+        member
+            .snapshots_needed
+            .extend(effects.snapshots_needed.iter().map(|node| node.0));
         member.given_up = member.given_up.max(effects.forgotten_below());
         let settled = effects.aborted_below();
         if settled > Generation::ZERO {
@@ -85,11 +103,20 @@ impl<E: Engine> Cluster<E> {
         for op in batch.ops() {
             match op {
                 Op::Watermark(index) => {
-                    assert!(*index <= commit, "a watermark covers committed entries only");
+                    assert!(
+                        *index <= commit,
+                        "a watermark covers committed entries only"
+                    );
                 }
                 Op::TruncateFrom(from) => {
-                    assert!(!E::CAPABILITIES.holes, "only a log without holes is truncated");
-                    assert!(*from > commit_before, "committed entries are never truncated");
+                    assert!(
+                        !E::CAPABILITIES.holes,
+                        "only a log without holes is truncated"
+                    );
+                    assert!(
+                        *from > commit_before,
+                        "committed entries are never truncated"
+                    );
                 }
                 Op::Put(entry) => {
                     let name = (entry.index, entry.generation);
@@ -110,14 +137,24 @@ impl<E: Engine> Cluster<E> {
         match (send.after, send.entries) {
             (After::Now, None) => {
                 assert_ne!(id, to, "an engine sends itself only messages with entries");
-                self.packets.push(Packet { from: id, to, message, entries: Vec::new() });
+                self.packets.push(Packet {
+                    from: id,
+                    to,
+                    message,
+                    entries: Vec::new(),
+                });
             }
             (After::Now, Some(_)) if self.slow_readers.contains(&id) => {
                 self.member_mut(id).loading.insert(to);
             }
             (After::Now, Some(range)) => {
                 let entries = self.member(id).disk.read(range);
-                let packet = Packet { from: id, to, message, entries };
+                let packet = Packet {
+                    from: id,
+                    to,
+                    message,
+                    entries,
+                };
                 if to == id {
                     self.member_mut(id).own_packets.push_back(packet);
                 } else {
@@ -126,7 +163,10 @@ impl<E: Engine> Cluster<E> {
                     self.step(id, Event::Sent(&[sent]));
                 }
             }
-            (After::Durable(seq), None) => self.member_mut(id).waiting_for_sync.push((seq, send.to, message)),
+            (After::Durable(seq), None) => self
+                .member_mut(id)
+                .waiting_for_sync
+                .push((seq, send.to, message)),
             (After::Durable(_), Some(_)) => panic!("a message with entries never waits for a sync"),
         }
     }
@@ -138,7 +178,12 @@ impl<E: Engine> Cluster<E> {
         let packets = &mut self.packets;
         member.waiting_for_sync.retain(|(seq, to, message)| {
             if *seq <= durable && engine.is_some_and(|engine| engine.still_true(message)) {
-                packets.push(Packet { from: id, to: to.0, message: message.clone(), entries: Vec::new() });
+                packets.push(Packet {
+                    from: id,
+                    to: to.0,
+                    message: message.clone(),
+                    entries: Vec::new(),
+                });
             }
             *seq > durable
         });
@@ -147,18 +192,38 @@ impl<E: Engine> Cluster<E> {
     /// Checks that newly committed entries agree with those of all other members: in value and, for logs without holes, in generation.
     fn record_committed(&mut self, id: u64, before: Index, commit: Index) {
         let entries = self.members[&id].disk.view().entries();
-        for (index, entry) in entries.range(before.next()..).take_while(|(index, _)| **index <= commit) {
-            let known = self.committed.entry(*index).or_insert_with(|| entry.clone());
-            let same = if E::CAPABILITIES.holes { value(known) == value(entry) } else { known == entry };
-            assert!(same, "committed entries never change: {known:?}, and {entry:?} on node {id}");
+        for (index, entry) in entries
+            .range(before.next()..)
+            .take_while(|(index, _)| **index <= commit)
+        {
+            let known = self
+                .committed
+                .entry(*index)
+                .or_insert_with(|| entry.clone());
+            let same = if E::CAPABILITIES.holes {
+                value(known) == value(entry)
+            } else {
+                known == entry
+            };
+            assert!(
+                same,
+                "committed entries never change: {known:?}, and {entry:?} on node {id}"
+            );
         }
     }
 
     /// Applies the entries that are committed and durable on member `id`.
     pub fn apply(&mut self, id: u64) {
         let member = self.member(id);
-        let Some(engine) = member.engine.as_ref().filter(|_| self.applying) else { return };
-        let durable = member.disk.durable().outline().first_hole(member.applied.next()).prev();
+        let Some(engine) = member.engine.as_ref().filter(|_| self.applying) else {
+            return;
+        };
+        let durable = member
+            .disk
+            .durable()
+            .outline()
+            .first_hole(member.applied.next())
+            .prev();
         let upto = engine.standing().commit.min(durable);
         if upto > member.applied {
             self.member_mut(id).applied = upto;
@@ -171,7 +236,9 @@ impl<E: Engine> Cluster<E> {
         if self.hung.contains(&id) || !self.is_up(id) {
             return false;
         }
-        let Some(seq) = self.member_mut(id).disk.complete() else { return false };
+        let Some(seq) = self.member_mut(id).disk.complete() else {
+            return false;
+        };
         self.step(id, Event::Durable(seq));
         self.send_after_sync(id);
         self.apply(id);
@@ -189,7 +256,9 @@ impl<E: Engine> Cluster<E> {
 
     /// Makes all pending writes of all members durable. Returns whether there were any.
     pub fn complete_all_writes(&mut self) -> bool {
-        self.ids().into_iter().fold(false, |any, id| self.complete_writes(id) | any)
+        self.ids()
+            .into_iter()
+            .fold(false, |any, id| self.complete_writes(id) | any)
     }
 
     /// Completes the disk reads that a member in [`slow_readers`](Self::slow_readers) is waiting for.

@@ -128,9 +128,31 @@ pub(super) struct EventLine<'a> {
 
 impl<'a> From<&'a Event> for EventLine<'a> {
     fn from(event: &'a Event) -> Self {
-        let Event { at, node, peer, id, first, last, .. } = *event;
-        let (role, term) = (event.role.unwrap_or_default(), event.term.as_deref().unwrap_or_default());
-        Self { at, kind: event.kind.as_str(), node, peer, id, role, term, first, last, text: &event.text }
+        let Event {
+            at,
+            node,
+            peer,
+            id,
+            first,
+            last,
+            ..
+        } = *event;
+        let (role, term) = (
+            event.role.unwrap_or_default(),
+            event.term.as_deref().unwrap_or_default(),
+        );
+        Self {
+            at,
+            kind: event.kind.as_str(),
+            node,
+            peer,
+            id,
+            role,
+            term,
+            first,
+            last,
+            text: &event.text,
+        }
     }
 }
 
@@ -156,7 +178,10 @@ impl Event {
     }
 
     pub(crate) fn on_optional(self, node: Option<NodeId>) -> Self {
-        Self { node: node.map(|node| node.0), ..self }
+        Self {
+            node: node.map(|node| node.0),
+            ..self
+        }
     }
 
     /// Sets [`node`](Self::node).

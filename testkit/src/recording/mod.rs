@@ -87,7 +87,8 @@ impl Recording {
             && let Some(oldest) = self.events.pop_front()
         {
             self.left_out += 1;
-            if let (Kind::Role | Kind::Start | Kind::Stop, Some(node)) = (oldest.kind, oldest.node) {
+            if let (Kind::Role | Kind::Start | Kind::Stop, Some(node)) = (oldest.kind, oldest.node)
+            {
                 self.statuses.insert(node, oldest);
             }
         }
@@ -153,7 +154,9 @@ struct Header<'a> {
 
 /// Returns `value` as one line of JSON. `<` is escaped, so that recorded text cannot close the HTML element that embeds the line.
 fn json_line(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("numbers and strings always serialize").replace('<', "\\u003c")
+    serde_json::to_string(value)
+        .expect("numbers and strings always serialize")
+        .replace('<', "\\u003c")
 }
 
 #[cfg(test)]

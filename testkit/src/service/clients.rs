@@ -47,8 +47,9 @@ impl<S: StateMachine> Member<S> {
                 match rng.below(8) {
                     0 => self.read().await,
                     1 | 2 => {
-                        let writes: Vec<_> =
-                            (0..rng.between(1, BURST_MAX)).map(|_| self.draw(&mut rng)).collect();
+                        let writes: Vec<_> = (0..rng.between(1, BURST_MAX))
+                            .map(|_| self.draw(&mut rng))
+                            .collect();
                         join_all(writes.into_iter().flatten().map(|write| self.write(write))).await;
                     }
                     _ => self.write_in_session(&mut rng).await,
@@ -58,7 +59,11 @@ impl<S: StateMachine> Member<S> {
             // An idle period lets the group quiesce.
             let is_idle = self.world.lock().idle.contains(&self.process.now());
             self.process
-                .sleep(Duration::from_millis(if is_idle { 4000 } else { rng.below(PAUSE_MILLIS_MAX) }))
+                .sleep(Duration::from_millis(if is_idle {
+                    4000
+                } else {
+                    rng.below(PAUSE_MILLIS_MAX)
+                }))
                 .await;
         }
     }
@@ -67,18 +72,34 @@ impl<S: StateMachine> Member<S> {
     pub(super) fn draw(&self, rng: &mut Random) -> Option<(u64, Tagged<S::Command>)> {
         let command = (self.recorder.program.command)(rng).round_trip();
         let command = command
-            .inspect_err(|error| self.history().violate(format_args!("a command is refused: {error}")))
+            .inspect_err(|error| {
+                self.history()
+                    .violate(format_args!("a command is refused: {error}"))
+            })
             .ok()?;
         let clients = &mut self.world.lock().clients;
         clients.requests += 1;
-        Some((clients.requests, Tagged { source: Source::Request(clients.requests), command }))
+        Some((
+            clients.requests,
+            Tagged {
+                source: Source::Request(clients.requests),
+                command,
+            },
+        ))
     }
 
     /// Proposes a command without a session, and returns its index.
-    pub(super) async fn write(&self, (request, command): (u64, Tagged<S::Command>)) -> Result<Index, Error> {
+    pub(super) async fn write(
+        &self,
+        (request, command): (u64, Tagged<S::Command>),
+    ) -> Result<Index, Error> {
         match self.node.propose_indexed(command).await {
             Ok((index, response)) => {
-                self.acknowledge(request, index, Some(&self.recorder.encode("a response", &response)));
+                self.acknowledge(
+                    request,
+                    index,
+                    Some(&self.recorder.encode("a response", &response)),
+                );
                 Ok(index)
             }
             Err(error) if error.may_have_happened() => Err(error),
@@ -92,16 +113,26 @@ impl<S: StateMachine> Member<S> {
     /// Sends the pending request of a random session, or else a new request.
     async fn write_in_session(&self, rng: &mut Random) {
         let slot = rng.below(SESSIONS as u64) as usize;
-        let Some((request, command)) = self.draw(rng) else { return };
+        let Some((request, command)) = self.draw(rng) else {
+            return;
+        };
         let new = (request, self.recorder.encode("a command", &command));
-        let attempt = self.world.lock().clients.sessions[slot].as_mut().map(|session| {
-            if session.pending.is_some() {
-                self.history().count("retries in sessions");
-            }
-            (session.id, session.sequence, session.pending.get_or_insert(new).clone())
-        });
+        let attempt = self.world.lock().clients.sessions[slot]
+            .as_mut()
+            .map(|session| {
+                if session.pending.is_some() {
+                    self.history().count("retries in sessions");
+                }
+                (
+                    session.id,
+                    session.sequence,
+                    session.pending.get_or_insert(new).clone(),
+                )
+            });
         let Some((session, sequence, (request, command))) = attempt else {
-            if let Ok((_, SessionAnswer::Opened(id))) = self.node.open_session(IDLE_MILLIS_MAX).await {
+            if let Ok((_, SessionAnswer::Opened(id))) =
+                self.node.open_session(IDLE_MILLIS_MAX).await
+            {
                 self.world.lock().clients.sessions[slot].get_or_insert(Session {
                     id,
                     sequence: 1,
@@ -110,21 +141,27 @@ impl<S: StateMachine> Member<S> {
             }
             return;
         };
-        let op = SessionOp::Command { session, sequence, acknowledged: sequence };
+        let op = SessionOp::Command {
+            session,
+            sequence,
+            acknowledged: sequence,
+        };
         match self.node.propose_in_session(op, command).await {
             Ok((index, SessionAnswer::Answered(response))) => {
                 self.acknowledge(request, index, Some(&response));
             }
             Ok((index, _)) => self.acknowledge(request, index, None),
             Err(Error::SessionExpired { .. }) => {
-                self.history().violate(format_args!("{} has lost a session", self.recorder.replica));
+                self.history()
+                    .violate(format_args!("{} has lost a session", self.recorder.replica));
             }
             // The command needs a newer version. The client gives up.
             Err(Error::Refused { .. }) => {}
             Err(_) => return,
         }
-        if let Some(session) =
-            self.world.lock().clients.sessions[slot].as_mut().filter(|it| it.sequence == sequence)
+        if let Some(session) = self.world.lock().clients.sessions[slot]
+            .as_mut()
+            .filter(|it| it.sequence == sequence)
         {
             (session.sequence, session.pending) = (sequence + 1, None);
         }

@@ -58,7 +58,10 @@ impl Writes {
     /// Makes the first `count` queued batches durable, and drops the other batches.
     fn write(&mut self, count: usize) -> Result<(), StorageError> {
         for (seq, batch) in self.queued.drain(..).take(count) {
-            self.log.as_mut().ok_or(StorageError::Poisoned)?.submit(seq, batch)?;
+            self.log
+                .as_mut()
+                .ok_or(StorageError::Poisoned)?
+                .submit(seq, batch)?;
             self.durable = Some(seq);
         }
         Ok(())
@@ -96,19 +99,30 @@ impl Drive {
         let state = &mut *self.0.lock();
         state.is_off |= state.operations_left == Some(0);
         state.operations_left = state.operations_left.map(|left| left.saturating_sub(1));
-        if state.is_off { Err(io::Error::other("the simulated power has failed")) } else { Ok(()) }
+        if state.is_off {
+            Err(io::Error::other("the simulated power has failed"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Replaces the database's files with the files that the last crash has left.
     pub(super) fn recover_database(&self) -> io::Result<()> {
         let state = &mut *self.0.lock();
-        state.left_by_crash.take().map_or(Ok(()), |image| image?.write_to(state.directory.path()))
+        state
+            .left_by_crash
+            .take()
+            .map_or(Ok(()), |image| image?.write_to(state.directory.path()))
     }
 
     /// Records that a database was opened. A new database is durable.
     pub(super) fn database_opened(&self) -> io::Result<()> {
         let is_new = self.0.lock().images.is_empty();
-        if is_new { self.database_flushed() } else { Ok(()) }
+        if is_new {
+            self.database_flushed()
+        } else {
+            Ok(())
+        }
     }
 
     /// Records that the database's current files are durable.
@@ -123,7 +137,9 @@ impl Drive {
         let state = &mut *self.0.lock();
         if state.rng.one_in(IMAGE_ONE_IN) {
             state.images.truncate(1);
-            state.images.push(Arc::new(DatabaseImage::of(state.directory.path())?));
+            state
+                .images
+                .push(Arc::new(DatabaseImage::of(state.directory.path())?));
         }
         Ok(())
     }
@@ -146,7 +162,9 @@ impl Disk for Drive {
     fn crash(&mut self) {
         self.kill();
         let state = &mut *self.0.lock();
-        let Some(Ok(current)) = &state.left_by_crash else { return };
+        let Some(Ok(current)) = &state.left_by_crash else {
+            return;
+        };
         let drawn = state.rng.below(state.images.len() as u64 + 1) as usize;
         let image = state.images.get(drawn).unwrap_or(current).clone();
         (state.images, state.left_by_crash) = (vec![image.clone()], Some(Ok(image)));
@@ -158,7 +176,10 @@ impl Disk for Drive {
             return;
         }
         let written = state.rng.between(0, state.writes.queued.len() as u64) as usize;
-        state.writes.write(written).expect("a log in memory accepts every batch");
+        state
+            .writes
+            .write(written)
+            .expect("a log in memory accepts every batch");
         // The wakers hold tasks, and the tasks hold this drive.
         (state.writes, state.is_off) = (Writes::default(), true);
         if !state.images.is_empty() {
@@ -184,7 +205,10 @@ impl GroupStorage for Drive {
             Some(store) => store,
             None => *state.store.insert(state.logs.attach(identity)?.store),
         };
-        Ok(RecoveredGroups { store, ..RecoveredGroups::default() })
+        Ok(RecoveredGroups {
+            store,
+            ..RecoveredGroups::default()
+        })
     }
 
     fn groups(&self) -> Vec<GroupId> {
@@ -194,14 +218,21 @@ impl GroupStorage for Drive {
     fn log(&mut self, group: GroupId) -> Result<DriveLog, StorageError> {
         let state = &mut *self.0.lock();
         state.writes.log = Some(state.logs.log(group)?);
-        Ok(DriveLog { durable: state.logs.log(group)?, drive: self.clone() })
+        Ok(DriveLog {
+            durable: state.logs.log(group)?,
+            drive: self.clone(),
+        })
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
         self.0.lock().logs.remove(group)
     }
 
-    fn poll_work(&mut self, cx: &mut Context<'_>, _: &mut Vec<GroupId>) -> Result<(), StorageError> {
+    fn poll_work(
+        &mut self,
+        cx: &mut Context<'_>,
+        _: &mut Vec<GroupId>,
+    ) -> Result<(), StorageError> {
         self.0.lock().writes.storage_waker = Some(cx.waker().clone());
         if self.0.lock().writes.queued.is_empty() {
             return Ok(());
@@ -229,14 +260,21 @@ impl LogStorage for DriveLog {
     fn submit(&mut self, seq: WriteSeq, batch: Batch) -> Result<(), StorageError> {
         let writes = &mut self.drive.0.lock().writes;
         writes.queued.push((seq, batch));
-        writes.storage_waker.take().into_iter().for_each(Waker::wake);
+        writes
+            .storage_waker
+            .take()
+            .into_iter()
+            .for_each(Waker::wake);
         Ok(())
     }
 
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         let writes = &mut self.drive.0.lock().writes;
         writes.log_waker = Some(cx.waker().clone());
-        writes.durable.take().map_or(Poll::Pending, |seq| Poll::Ready(Ok(seq)))
+        writes
+            .durable
+            .take()
+            .map_or(Poll::Pending, |seq| Poll::Ready(Ok(seq)))
     }
 
     fn reader(&self) -> MemoryReader {

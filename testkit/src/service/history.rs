@@ -115,10 +115,13 @@ impl History {
     /// Records a command of the state machine `S`.
     pub(super) fn record_command<S: StateMachine>(&mut self, applied: Applied) {
         let position = ChangePosition::from(applied.at);
-        let Some(first) = self.commands.get(&position) else { return self.record_first(position, applied) };
+        let Some(first) = self.commands.get(&position) else {
+            return self.record_first(position, applied);
+        };
         let (one, other) = (first.replica, applied.replica);
         let input = |it: &Applied| (it.source, it.at.time, it.version);
-        if input(first) != input(&applied) || !is_same_payload::<S::Command>(&applied.command, &first.command)
+        if input(first) != input(&applied)
+            || !is_same_payload::<S::Command>(&applied.command, &first.command)
         {
             self.violate(format!(
                 "replicas apply different commands at {position}: {first:?} and {applied:?}"
@@ -188,13 +191,26 @@ impl History {
     }
 
     /// Checks the response that a client got. `None` is a response that the session could not cache.
-    pub(super) fn record_response<S: StateMachine>(&mut self, request: u64, response: Option<&Bytes>) {
-        match self.requests.get(&request).and_then(|position| self.commands.get_key_value(position)) {
-            None => self.violate("a client gets a response to a request that no replica has applied"),
+    pub(super) fn record_response<S: StateMachine>(
+        &mut self,
+        request: u64,
+        response: Option<&Bytes>,
+    ) {
+        match self
+            .requests
+            .get(&request)
+            .and_then(|position| self.commands.get_key_value(position))
+        {
+            None => {
+                self.violate("a client gets a response to a request that no replica has applied")
+            }
             Some((position, applied))
-                if response.is_some_and(|it| !is_same_payload::<S::Response>(it, &applied.response)) =>
+                if response
+                    .is_some_and(|it| !is_same_payload::<S::Response>(it, &applied.response)) =>
             {
-                self.violate(format!("a client gets another response than the command at {position} had"));
+                self.violate(format!(
+                    "a client gets another response than the command at {position} had"
+                ));
             }
             Some(_) => self.count("responses checked"),
         }
@@ -215,7 +231,10 @@ impl History {
         from: ChangePosition,
         change: (ChangePosition, Source),
     ) {
-        let mut applied = self.commands.range(from..).map(|(position, applied)| (*position, applied.source));
+        let mut applied = self
+            .commands
+            .range(from..)
+            .map(|(position, applied)| (*position, applied.source));
         match applied.find(|(_, source)| *source != Source::Members) {
             expected if expected == Some(change) => self.count("changes checked"),
             expected => self.violate(format_args!(
@@ -227,12 +246,20 @@ impl History {
 
 /// Shortens 2 texts to the surroundings of their first difference.
 fn excerpts(texts: [String; 2]) -> [String; 2] {
-    let common = texts[0].chars().zip(texts[1].chars()).take_while(|(one, other)| one == other).count();
+    let common = texts[0]
+        .chars()
+        .zip(texts[1].chars())
+        .take_while(|(one, other)| one == other)
+        .count();
     let skipped = common.saturating_sub(EXCERPT_CHARS);
     texts.map(|text| {
         let mut rest = text.chars().skip(skipped);
         let shown: String = rest.by_ref().take(2 * EXCERPT_CHARS).collect();
         let ellipsis = |is_cut| if is_cut { "…" } else { "" };
-        format!("{}{shown}{}", ellipsis(skipped > 0), ellipsis(rest.next().is_some()))
+        format!(
+            "{}{shown}{}",
+            ellipsis(skipped > 0),
+            ellipsis(rest.next().is_some())
+        )
     })
 }

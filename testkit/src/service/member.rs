@@ -64,16 +64,24 @@ impl<S: StateMachine> Member<S> {
             self.add_member().boxed(),
             clients.boxed(),
         ];
-        parts.extend(self.recorder.program.outbox.map(|outbox| (outbox.deliver)(self)));
+        parts.extend(
+            self.recorder
+                .program
+                .outbox
+                .map(|outbox| (outbox.deliver)(self)),
+        );
         join_all(parts).await;
     }
 
     /// Ends the process once the node has stopped. Only a power failure may stop the node.
     async fn supervise(&self) {
-        let Err(error) = self.node.run_until(pending::<()>()).await else { return };
+        let Err(error) = self.node.run_until(pending::<()>()).await else {
+            return;
+        };
         if !self.recorder.drive.is_off() {
             let replica = self.recorder.replica;
-            self.history().record_stop(replica, format_args!("{replica}: {error}"));
+            self.history()
+                .record_stop(replica, format_args!("{replica}: {error}"));
         }
         self.process.exit(error);
     }
@@ -96,7 +104,9 @@ impl<S: StateMachine> Member<S> {
                     changes = self.node.changes(first);
                     first
                 }
-                Err(_) if self.node.status().stopped.is_some() || self.recorder.drive.is_off() => return,
+                Err(_) if self.node.status().stopped.is_some() || self.recorder.drive.is_off() => {
+                    return;
+                }
                 Err(error) => {
                     return self.history().violate(format_args!(
                         "the change stream of {} fails: {error}",
@@ -110,10 +120,17 @@ impl<S: StateMachine> Member<S> {
 
     /// Adds and promotes [`NEW_MEMBER`]. Only the first member does so.
     async fn add_member(&self) {
-        let Some(at) = self.world.lock().add_member_at.filter(|_| self.node.id() == NodeId(1)) else {
+        let Some(at) = self
+            .world
+            .lock()
+            .add_member_at
+            .filter(|_| self.node.id() == NodeId(1))
+        else {
             return;
         };
-        self.process.sleep(at.saturating_sub(self.process.now())).await;
+        self.process
+            .sleep(at.saturating_sub(self.process.now()))
+            .await;
         loop {
             // A failed step is retried.
             let _ = match self.node.members().await {
@@ -131,7 +148,9 @@ impl<S: StateMachine> Member<S> {
         let (node, rng) = (&self.node, &Shared::new(self.process.random("recovery")));
         self.retry("become a voter", || async {
             let members = node.members().await.map_err(|error| error.to_string())?;
-            require(members.is_voter(node.id()), || format!("the members are {members:?}"))
+            require(members.is_voter(node.id()), || {
+                format!("the members are {members:?}")
+            })
         })
         .await;
         let written = self.retry("commit a command", || async {
@@ -141,9 +160,14 @@ impl<S: StateMachine> Member<S> {
         let written = written.await;
         self.retry("stream its changes", || async {
             let position = *self.streamed.lock();
-            require(position > ChangePosition { index: written, offset: 0 }, || {
-                format!("the stream is at {position}")
-            })
+            require(
+                position
+                    > ChangePosition {
+                        index: written,
+                        offset: 0,
+                    },
+                || format!("the stream is at {position}"),
+            )
         })
         .await;
         let now = LogTime(WALL_START.0 + self.process.now().as_millis() as u64);
@@ -160,20 +184,34 @@ impl<S: StateMachine> Member<S> {
         .await;
         let last_event = self.history().events.last().copied().unwrap_or(0);
         self.retry("deliver its outbox", || async {
-            let missing = self.world.lock().receiver.first_missing(&self.history(), last_event);
-            missing.map_or(Ok(()), |event| Err(format!("event {event} has not arrived")))
+            let missing = self
+                .world
+                .lock()
+                .receiver
+                .first_missing(&self.history(), last_event);
+            missing.map_or(Ok(()), |event| {
+                Err(format!("event {event} has not arrived"))
+            })
         })
         .await;
         self.retry("learn the labels of all members", || async {
-            let members =
-                node.members_with_labels(ReadLevel::Linearizable).await.map_err(|error| error.to_string())?;
-            let labels: BTreeMap<_, _> =
-                members.into_iter().map(|member| (member.id, member.labels)).collect();
-            require(labels == self.world.lock().labels, || format!("it has {labels:?}"))
+            let members = node
+                .members_with_labels(ReadLevel::Linearizable)
+                .await
+                .map_err(|error| error.to_string())?;
+            let labels: BTreeMap<_, _> = members
+                .into_iter()
+                .map(|member| (member.id, member.labels))
+                .collect();
+            require(labels == self.world.lock().labels, || {
+                format!("it has {labels:?}")
+            })
         })
         .await;
         self.retry("take a snapshot", || async {
-            node.take_snapshot().await.map_err(|error| error.to_string())
+            node.take_snapshot()
+                .await
+                .map_err(|error| error.to_string())
         })
         .await;
         self.world.lock().recovering.remove(&node.id());
@@ -187,7 +225,10 @@ impl<S: StateMachine> Member<S> {
     ) -> T {
         let mut cause = "it gets no response".to_owned();
         loop {
-            self.world.lock().recovering.insert(self.node.id(), format!("cannot {goal}: {cause}"));
+            self.world
+                .lock()
+                .recovering
+                .insert(self.node.id(), format!("cannot {goal}: {cause}"));
             match attempt().await {
                 Ok(done) => return done,
                 Err(error) => cause = error,

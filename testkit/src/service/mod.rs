@@ -71,7 +71,13 @@ type ObserveFn<S> = dyn Fn(&S) -> Box<dyn Observation> + Send + Sync;
 impl<S: StateMachine> Clone for Program<S> {
     fn clone(&self) -> Self {
         let (open, command) = (self.open.clone(), self.command.clone());
-        Self { open, command, observe: self.observe.clone(), configure: self.configure.clone(), ..*self }
+        Self {
+            open,
+            command,
+            observe: self.observe.clone(),
+            configure: self.configure.clone(),
+            ..*self
+        }
     }
 }
 
@@ -94,17 +100,35 @@ impl<S: StateMachine> Service<S> {
         )
     }
 
-    fn new(open: Arc<OpenFn<S>>, command: Arc<CommandFn<S::Command>>, observe: Arc<ObserveFn<S>>) -> Self {
-        let program =
-            Program { open, command, observe, configure: Arc::new(|_, config| config), outbox: None };
-        Self { program, earlier: None }
+    fn new(
+        open: Arc<OpenFn<S>>,
+        command: Arc<CommandFn<S::Command>>,
+        observe: Arc<ObserveFn<S>>,
+    ) -> Self {
+        let program = Program {
+            open,
+            command,
+            observe,
+            configure: Arc::new(|_, config| config),
+            outbox: None,
+        };
+        Self {
+            program,
+            earlier: None,
+        }
     }
 
     /// Starts the cluster with the program `earlier`, and upgrades the members one at a time during the faults.
     ///
     /// Both programs must give the same encoded response to the same entry. Observed states are compared only within a program.
-    pub fn upgraded_from<Earlier: StateMachine>(self, earlier: Service<Earlier>) -> Service<S, Earlier> {
-        Service { program: self.program, earlier: Some(earlier.program) }
+    pub fn upgraded_from<Earlier: StateMachine>(
+        self,
+        earlier: Service<Earlier>,
+    ) -> Service<S, Earlier> {
+        Service {
+            program: self.program,
+            earlier: Some(earlier.program),
+        }
     }
 }
 
@@ -122,7 +146,11 @@ impl<D: DiskStateMachine> Service<OnDisk<D>> {
             let open = open.clone();
             OnDisk::open(directory, move |path| open(path))
         };
-        Self::new(Arc::new(open), Arc::new(command), Arc::new(move |state| Box::new(observe(state))))
+        Self::new(
+            Arc::new(open),
+            Arc::new(command),
+            Arc::new(move |state| Box::new(observe(state))),
+        )
     }
 }
 
@@ -177,7 +205,9 @@ impl<S: StateMachine, Earlier: StateMachine> Service<S, Earlier> {
 
 impl<S: StateMachine, Earlier: StateMachine> Debug for Service<S, Earlier> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Service").field("upgrades", &self.earlier.is_some()).finish_non_exhaustive()
+        f.debug_struct("Service")
+            .field("upgrades", &self.earlier.is_some())
+            .finish_non_exhaustive()
     }
 }
 
@@ -207,7 +237,11 @@ pub struct Failed {
 
 impl fmt::Display for Failed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "seed {} fails on {}: {}\n{}", self.seed, self.engine, self.cause, self.journal)
+        write!(
+            f,
+            "seed {} fails on {}: {}\n{}",
+            self.seed, self.engine, self.cause, self.journal
+        )
     }
 }
 

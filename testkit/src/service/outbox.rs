@@ -20,11 +20,19 @@ impl<S: StateMachine + Outbox<S::Command>> Outbox<Tagged<S::Command>> for Probe<
     type Event = ();
 
     fn pending(&self, count_max: usize) -> Result<Vec<(u64, ())>, DiskError> {
-        Ok(self.machine.pending(count_max)?.into_iter().map(|(sequence, _)| (sequence, ())).collect())
+        Ok(self
+            .machine
+            .pending(count_max)?
+            .into_iter()
+            .map(|(sequence, _)| (sequence, ()))
+            .collect())
     }
 
     fn acknowledge(sequence: u64) -> Tagged<S::Command> {
-        Tagged { source: Source::Outbox, command: S::acknowledge(sequence) }
+        Tagged {
+            source: Source::Outbox,
+            command: S::acknowledge(sequence),
+        }
     }
 }
 
@@ -47,10 +55,15 @@ impl<S: StateMachine> Copy for OutboxAccess<S> {}
 impl<S: StateMachine + Outbox<S::Command>> OutboxAccess<S> {
     pub(super) fn new() -> Self {
         let sequences = |machine: &S| {
-            let events = machine.pending(EVENTS_MAX).map_err(|error| Failure::with_sources(&*error))?;
+            let events = machine
+                .pending(EVENTS_MAX)
+                .map_err(|error| Failure::with_sources(&*error))?;
             Ok(events.into_iter().map(|(sequence, _)| sequence).collect())
         };
-        Self { sequences, deliver: |member| Box::pin(deliver(member)) }
+        Self {
+            sequences,
+            deliver: |member| Box::pin(deliver(member)),
+        }
     }
 }
 
@@ -58,13 +71,24 @@ async fn deliver<S: StateMachine + Outbox<S::Command>>(member: &Member<S>) {
     let (process, mut rng) = (&member.process, member.process.random("outbox"));
     let send = |delivery: Delivery<()>| {
         let has_faults = !process.is_recovery_phase();
-        let millis_max = if has_faults && rng.one_in(FAULT_ONE_IN) { 3000 } else { 10 };
-        let (delay, is_response_lost) = (rng.below(millis_max), has_faults && rng.one_in(FAULT_ONE_IN));
+        let millis_max = if has_faults && rng.one_in(FAULT_ONE_IN) {
+            3000
+        } else {
+            10
+        };
+        let (delay, is_response_lost) = (
+            rng.below(millis_max),
+            has_faults && rng.one_in(FAULT_ONE_IN),
+        );
         async move {
             process.sleep(Duration::from_millis(delay)).await;
             let receiver = &mut member.world.lock().receiver;
             receiver.receive(process.id(), delivery, &mut member.recorder.history.lock())?;
-            if is_response_lost { Err("the response is lost") } else { Ok(()) }
+            if is_response_lost {
+                Err("the response is lost")
+            } else {
+                Ok(())
+            }
         }
     };
     member.node.deliver_outbox(send).await;
@@ -82,7 +106,11 @@ pub(super) struct Receiver {
 impl Receiver {
     /// Returns the first event up to `last` that was in an outbox and has not arrived.
     pub(super) fn first_missing(&self, history: &History, last: u64) -> Option<u64> {
-        history.events.range(..=last).copied().find(|event| !self.accepted.contains_key(event))
+        history
+            .events
+            .range(..=last)
+            .copied()
+            .find(|event| !self.accepted.contains_key(event))
     }
 
     /// Checks a delivery, and accepts it unless its token is stale.
@@ -92,10 +120,16 @@ impl Receiver {
         delivery: Delivery<()>,
         history: &mut History,
     ) -> Result<(), &'static str> {
-        let Delivery { sequence, idempotency_key: key, fencing_token: token, .. } = delivery;
+        let Delivery {
+            sequence,
+            idempotency_key: key,
+            fencing_token: token,
+            ..
+        } = delivery;
         let index = Index(token);
-        let mut entry =
-            history.commands.range(ChangePosition { index, offset: 0 }..ChangePosition::after_entry(index));
+        let mut entry = history
+            .commands
+            .range(ChangePosition { index, offset: 0 }..ChangePosition::after_entry(index));
         if !entry.any(|(_, applied)| applied.source == Source::Outbox) {
             history.violate(format_args!(
                 "the fencing token {token} of node {from} is not the index of an acknowledgement"
@@ -103,21 +137,31 @@ impl Receiver {
         }
         match self.tokens.insert(token, (from, sequence)) {
             Some((other, _)) if other != from => {
-                history.violate(format_args!("nodes {other} and {from} share the fencing token {token}"));
+                history.violate(format_args!(
+                    "nodes {other} and {from} share the fencing token {token}"
+                ));
             }
             Some((_, last)) if last >= sequence => {
-                history.violate(format_args!("node {from} delivers event {sequence} after event {last}"));
+                history.violate(format_args!(
+                    "node {from} delivers event {sequence} after event {last}"
+                ));
             }
             Some(_) => {}
             None => history.count("fencing tokens"),
         }
-        if self.tokens.last_key_value().is_some_and(|(highest, _)| token < *highest) {
+        if self
+            .tokens
+            .last_key_value()
+            .is_some_and(|(highest, _)| token < *highest)
+        {
             history.count("stale fencing tokens rejected");
             return Err("the fencing token is stale");
         }
         match self.accepted.insert(sequence, key.clone()) {
             Some(first) if first != key => {
-                history.violate(format_args!("event {sequence} has the idempotency keys {first} and {key}"));
+                history.violate(format_args!(
+                    "event {sequence} has the idempotency keys {first} and {key}"
+                ));
             }
             Some(_) => history.count("events delivered again"),
             None => history.count("events delivered"),

@@ -46,7 +46,10 @@ impl<C: Payload> Payload for Tagged<C> {
             (Ok(3), Ok(_)) => Source::Members,
             _ => return Err(PayloadError("the command has no source".to_owned())),
         };
-        Ok(Self { source, command: C::decode(bytes)? })
+        Ok(Self {
+            source,
+            command: C::decode(bytes)?,
+        })
     }
 
     fn form() -> PayloadSchema {
@@ -66,17 +69,29 @@ impl<S: StateMachine> Recorder<S> {
     /// Returns the record of a command, still without a response.
     fn begin(&self, at: ApplyContext, version: u32, tagged: &Tagged<S::Command>) -> Applied {
         let (source, command) = (tagged.source, self.encode("a command", &tagged.command));
-        Applied { replica: self.replica, at, version, source, command, response: Bytes::new() }
+        Applied {
+            replica: self.replica,
+            at,
+            version,
+            source,
+            command,
+            response: Bytes::new(),
+        }
     }
 
     fn finish(&self, applied: Applied, response: &S::Response) {
         let response = self.encode("a response", response);
-        self.history.lock().record_command::<S>(Applied { response, ..applied });
+        self.history.lock().record_command::<S>(Applied {
+            response,
+            ..applied
+        });
     }
 
     pub(super) fn encode(&self, what: &str, value: &impl Payload) -> Bytes {
         let report = |error: &PayloadError| {
-            self.history.lock().violate(format_args!("{what} cannot be encoded: {error}"));
+            self.history
+                .lock()
+                .violate(format_args!("{what} cannot be encoded: {error}"));
         };
         encode(value).inspect_err(report).unwrap_or_default()
     }
@@ -84,7 +99,9 @@ impl<S: StateMachine> Recorder<S> {
     /// Records the state after the command `at`.
     fn observe(&self, at: ApplyContext, machine: &S) -> Result<(), Failure> {
         let state = (self.program.observe)(machine);
-        self.history.lock().record_state(self.replica, at.into(), state);
+        self.history
+            .lock()
+            .record_state(self.replica, at.into(), state);
         if let Some(outbox) = self.program.outbox {
             let events = (outbox.sequences)(machine)?;
             self.history.lock().events.extend(events);
@@ -106,18 +123,24 @@ impl<S: StateMachine> Probe<S> {
     pub(super) fn open(recorder: Arc<Recorder<S>>) -> Result<Self, Failure> {
         let drive = &recorder.drive;
         drive.recover_database()?;
-        let machine =
-            (recorder.program.open)(&drive.directory()).map_err(|error| Failure::with_sources(&*error))?;
+        let machine = (recorder.program.open)(&drive.directory())
+            .map_err(|error| Failure::with_sources(&*error))?;
         if machine.database().is_some() {
             drive.database_opened()?;
         }
-        Ok(Self { machine, version: 0, recorder })
+        Ok(Self {
+            machine,
+            version: 0,
+            recorder,
+        })
     }
 
     /// Returns the log time of the earliest timer.
     pub(super) fn next_due(&self) -> Result<Option<LogTime>, Failure> {
-        let timer =
-            self.machine.database().map_or_else(|| Ok(self.machine.next_timer()), |it| it.next_timer())?;
+        let timer = self
+            .machine
+            .database()
+            .map_or_else(|| Ok(self.machine.next_timer()), |it| it.next_timer())?;
         Ok(timer.map(|(due, _)| due))
     }
 
@@ -125,13 +148,22 @@ impl<S: StateMachine> Probe<S> {
     pub(super) fn replay(&mut self, entry: &[Applied]) -> Result<(), Failure> {
         let version = entry.first().map_or(0, |applied| applied.version);
         let mut commands = entry.iter().map(|applied| {
-            let command = S::Command::decode(applied.command.clone()).map_err(|error| Failure(error.0))?;
-            Ok((applied.at, Tagged { source: applied.source, command }))
+            let command =
+                S::Command::decode(applied.command.clone()).map_err(|error| Failure(error.0))?;
+            Ok((
+                applied.at,
+                Tagged {
+                    source: applied.source,
+                    command,
+                },
+            ))
         });
         if let Some(database) = self.database() {
             return database.commit(version, &mut |execute| {
                 commands.try_for_each(|command| {
-                    command.and_then(|(at, command)| execute(at, command)).map(drop)
+                    command
+                        .and_then(|(at, command)| execute(at, command))
+                        .map(drop)
                 })?;
                 Ok(Records::new())
             });
@@ -144,7 +176,13 @@ impl<S: StateMachine> Probe<S> {
 }
 
 fn tag_timer<C>((due, command): (LogTime, C)) -> (LogTime, Tagged<C>) {
-    (due, Tagged { source: Source::Timer(due), command })
+    (
+        due,
+        Tagged {
+            source: Source::Timer(due),
+            command,
+        },
+    )
 }
 
 impl<S: StateMachine> StateMachine for Probe<S> {
@@ -165,7 +203,9 @@ impl<S: StateMachine> StateMachine for Probe<S> {
         let (unanswered, mut last) = (RefCell::new(VecDeque::new()), None);
         let commands = commands.map(|command| {
             let (at, tagged) = command?;
-            unanswered.borrow_mut().push_back(recorder.begin(at, version, &tagged));
+            unanswered
+                .borrow_mut()
+                .push_back(recorder.begin(at, version, &tagged));
             last = Some(at);
             Ok((at, tagged.command))
         });
@@ -237,11 +277,17 @@ impl<S: StateMachine> StateMachine for Probe<S> {
     }
 
     fn members_changed(members: &[Member]) -> Option<Self::Command> {
-        S::members_changed(members).map(|command| Tagged { source: Source::Members, command })
+        S::members_changed(members).map(|command| Tagged {
+            source: Source::Members,
+            command,
+        })
     }
 
     fn database(&self) -> Option<Arc<dyn Database<Self>>> {
-        Some(Arc::new(ProbedDatabase { database: self.machine.database()?, recorder: self.recorder.clone() }))
+        Some(Arc::new(ProbedDatabase {
+            database: self.machine.database()?,
+            recorder: self.recorder.clone(),
+        }))
     }
 }
 
@@ -253,7 +299,11 @@ struct ProbedDatabase<S: StateMachine> {
 
 impl<S: StateMachine> Database<Probe<S>> for ProbedDatabase<S> {
     fn view(&self) -> Probe<S> {
-        Probe { machine: self.database.view(), version: 0, recorder: self.recorder.clone() }
+        Probe {
+            machine: self.database.view(),
+            version: 0,
+            recorder: self.recorder.clone(),
+        }
     }
 
     fn initial_digest(&self) -> Option<[u8; 16]> {
@@ -305,10 +355,14 @@ impl<S: StateMachine> Database<Probe<S>> for ProbedDatabase<S> {
         // A node only logs a failed export, and tries again.
         let (history, replica) = (self.recorder.history.clone(), self.recorder.replica);
         let report = move |failure: &Failure| {
-            history.lock().violate(format_args!("{replica} cannot export its database: {failure}"));
+            history.lock().violate(format_args!(
+                "{replica} cannot export its database: {failure}"
+            ));
         };
         let export = self.database.export().inspect_err(&report)?;
-        Ok(Box::new(move |directory| export(directory).inspect_err(report)))
+        Ok(Box::new(move |directory| {
+            export(directory).inspect_err(report)
+        }))
     }
 
     fn digest_view(&self) -> Result<DigestFn, Failure> {

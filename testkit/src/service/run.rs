@@ -59,41 +59,77 @@ pub(super) fn run<E: Engine, S: StateMachine, Earlier: StateMachine>(
         engine: E::NAME.0,
         can_add_members: E::CAPABILITIES.membership_change,
         start: erase::<E, _>(service.program.clone(), options.clone()),
-        start_earlier: service.earlier.clone().map(|earlier| erase::<E, _>(earlier, options)),
+        start_earlier: service
+            .earlier
+            .clone()
+            .map(|earlier| erase::<E, _>(earlier, options)),
         replay: &|cluster, rng| cluster.replay(&service.program, rng),
     };
     run_erased(erased, seed)
 }
 
 fn erase<E: Engine, S: StateMachine>(program: Program<S>, options: E::Options) -> Start {
-    Box::new(move |cluster, boot, replica| cluster.start::<E, S>(boot, &program, replica, options.clone()))
+    Box::new(move |cluster, boot, replica| {
+        cluster.start::<E, S>(boot, &program, replica, options.clone())
+    })
 }
 
 fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
-    let ErasedService { engine, can_add_members, start, start_earlier, replay } = service;
-    let failed = |cause, journal| Failed { seed, engine, cause, journal };
+    let ErasedService {
+        engine,
+        can_add_members,
+        start,
+        start_earlier,
+        replay,
+    } = service;
+    let failed = |cause, journal| Failed {
+        seed,
+        engine,
+        cause,
+        journal,
+    };
     let mut rng = Random::new(seed).stream("service", 0);
     let mut setup = Setup::new(seed, INITIAL_MEMBERS + u64::from(can_add_members));
     setup.fault_duration_max = Duration::from_secs(rng.choose([2, 6]));
     setup.disk_delay = Duration::from_micros(100)..=Duration::from_millis(rng.choose([2, 20]));
-    let no_directory = |error| failed(format!("cannot create a temporary directory: {error}"), String::new());
-    let cluster = Cluster::drawn(&mut rng, setup.nodes, start_earlier.is_some()).map_err(no_directory)?;
+    let no_directory = |error| {
+        failed(
+            format!("cannot create a temporary directory: {error}"),
+            String::new(),
+        )
+    };
+    let cluster =
+        Cluster::drawn(&mut rng, setup.nodes, start_earlier.is_some()).map_err(no_directory)?;
     let shared = cluster.clone();
     let program = move |boot: Boot<Drive>| {
         let node = boot.process.id();
         let is_outdated = shared.history.lock().outdated.contains(&node);
-        let earlier =
-            start_earlier.as_ref().filter(|_| !is_outdated && shared.not_upgraded.lock().contains(&node));
-        let replica = Replica { node: Some(node), runs_earlier_program: earlier.is_some() };
+        let earlier = start_earlier
+            .as_ref()
+            .filter(|_| !is_outdated && shared.not_upgraded.lock().contains(&node));
+        let replica = Replica {
+            node: Some(node),
+            runs_earlier_program: earlier.is_some(),
+        };
         let started = node::caught(|| earlier.unwrap_or(&start)(&shared, boot, replica));
         let started = started.unwrap_or_else(|panic| Err(panic.into()));
         ready(started.inspect_err(|error| {
-            shared.history.lock().record_stop(replica, format_args!("{replica} cannot start: {error}"));
+            shared
+                .history
+                .lock()
+                .record_stop(replica, format_args!("{replica} cannot start: {error}"));
         }))
     };
     let mut drives = cluster.drives.clone().into_iter();
-    let simulation = Simulation::new(setup, |_| drives.next().expect("each machine has a drive"), program);
-    let mut run = Run { simulation, cluster };
+    let simulation = Simulation::new(
+        setup,
+        |_| drives.next().expect("each machine has a drive"),
+        program,
+    );
+    let mut run = Run {
+        simulation,
+        cluster,
+    };
     let result = run.run(|run| {
         run.inject_faults(&mut rng);
         run.recover();
@@ -106,14 +142,20 @@ fn run_erased(service: ErasedService<'_>, seed: u64) -> Result<Report, Failed> {
     });
     let findings = &run.cluster.history.lock().findings;
     match (result, findings.violations().first()) {
-        (Ok(digest), _) => Ok(Report { digest, counts: findings.counts().clone() }),
+        (Ok(digest), _) => Ok(Report {
+            digest,
+            counts: findings.counts().clone(),
+        }),
         // The message of the simulator's own failures includes the journal.
         (Err(panic), None) => Err(failed(panic, String::new())),
         // A task may have panicked between the violation and the next check.
         (Err(_), Some(((), cause))) => {
             let journal = run.simulation.journal();
             let skipped = journal.lines().count().saturating_sub(JOURNAL_LINES_MAX);
-            Err(failed(cause.clone(), journal.split_inclusive('\n').skip(skipped).collect()))
+            Err(failed(
+                cause.clone(),
+                journal.split_inclusive('\n').skip(skipped).collect(),
+            ))
         }
     }
 }
@@ -128,8 +170,11 @@ impl Cluster {
             .compare_every_entries(rng.choose([0, 50]));
         let mut draw_time = || Duration::from_millis(rng.below(FAULT_SECONDS * 1000));
         let (idle_from, add_member_at) = (draw_time(), (nodes >= NEW_MEMBER.0).then(draw_time));
-        let world =
-            World { idle: idle_from..idle_from + Duration::from_secs(1), add_member_at, ..World::default() };
+        let world = World {
+            idle: idle_from..idle_from + Duration::from_secs(1),
+            add_member_at,
+            ..World::default()
+        };
         Ok(Self {
             config,
             drives: (1..=nodes)
@@ -144,22 +189,49 @@ impl Cluster {
     /// Starts a node, and the task of its [`Member`].
     fn start<E: Engine, S: StateMachine>(
         &self,
-        Boot { process, storage, transport }: Boot<Drive>,
+        Boot {
+            process,
+            storage,
+            transport,
+        }: Boot<Drive>,
         program: &Program<S>,
         replica: Replica,
         options: E::Options,
     ) -> Result<(), BootError> {
         let id = process.id();
-        let config =
-            (program.configure)(id, self.config.clone().label("start", process.incarnation().to_string()));
+        let config = (program.configure)(
+            id,
+            self.config
+                .clone()
+                .label("start", process.incarnation().to_string()),
+        );
         self.world.lock().labels.insert(id, config.labels.clone());
-        let host =
-            process.host_builder("service", storage, transport).engine::<E>().group_config(config).start()?;
+        let host = process
+            .host_builder("service", storage, transport)
+            .engine::<E>()
+            .group_config(config)
+            .start()?;
         let (drive, history) = (self.drives[id.0 as usize - 1].clone(), self.history.clone());
-        let recorder = Arc::new(Recorder { program: program.clone(), replica, drive, history });
-        let members = if id == NEW_MEMBER { id.0..=id.0 } else { 1..=INITIAL_MEMBERS };
-        let builder = host.group(GroupId(1), members, Probe::open(recorder.clone())?).engine_options(options);
-        let node = if id == NEW_MEMBER { builder.join() } else { builder }.start()?;
+        let recorder = Arc::new(Recorder {
+            program: program.clone(),
+            replica,
+            drive,
+            history,
+        });
+        let members = if id == NEW_MEMBER {
+            id.0..=id.0
+        } else {
+            1..=INITIAL_MEMBERS
+        };
+        let builder = host
+            .group(GroupId(1), members, Probe::open(recorder.clone())?)
+            .engine_options(options);
+        let node = if id == NEW_MEMBER {
+            builder.join()
+        } else {
+            builder
+        }
+        .start()?;
         let member = Member {
             node,
             process,
@@ -176,7 +248,13 @@ impl Cluster {
 
     /// Applies all commands to a fresh state machine, 1 entry at a time. Its probe compares the responses and the states.
     fn replay<S: StateMachine>(&self, program: &Program<S>, rng: Random) -> Result<(), Failure> {
-        let (replica, history) = (Replica { node: None, runs_earlier_program: false }, self.history.clone());
+        let (replica, history) = (
+            Replica {
+                node: None,
+                runs_earlier_program: false,
+            },
+            self.history.clone(),
+        );
         let mut probe = Probe::open(Arc::new(Recorder {
             program: program.clone(),
             replica,
@@ -184,7 +262,9 @@ impl Cluster {
             history,
         }))?;
         let commands: Vec<_> = self.history.lock().commands.values().cloned().collect();
-        commands.chunk_by(|one, next| one.at.index == next.at.index).try_for_each(|entry| probe.replay(entry))
+        commands
+            .chunk_by(|one, next| one.at.index == next.at.index)
+            .try_for_each(|entry| probe.replay(entry))
     }
 }
 
@@ -206,7 +286,14 @@ impl Scenario for Run {
     }
 
     fn check(&mut self) {
-        let violation = self.cluster.history.lock().findings.violations().first().cloned();
+        let violation = self
+            .cluster
+            .history
+            .lock()
+            .findings
+            .violations()
+            .first()
+            .cloned();
         if let Some(((), cause)) = violation {
             self.fail(cause);
         }
@@ -224,14 +311,17 @@ impl Run {
     fn inject_faults(&mut self, rng: &mut Random) {
         // An operator upgrades only a cluster that has been bootstrapped.
         if !self.cluster.not_upgraded.lock().is_empty() {
-            self.run_until(RECOVERY_MAX, |run| run.cluster.world.lock().clients.acknowledged > Index::ZERO);
+            self.run_until(RECOVERY_MAX, |run| {
+                run.cluster.world.lock().clients.acknowledged > Index::ZERO
+            });
         }
         let (gap_millis, end) = (rng.choose([800, 2000]), Duration::from_secs(FAULT_SECONDS));
         let mut upgrade_at = Duration::from_secs(rng.between(2, FAULT_SECONDS / 3));
         while self.simulation.now() < end {
             self.run_for(Duration::from_millis(rng.below(2 * gap_millis)));
             if upgrade_at <= self.simulation.now() && self.upgrade_next() {
-                upgrade_at = self.simulation.now() + Duration::from_secs(rng.below(FAULT_SECONDS / 6));
+                upgrade_at =
+                    self.simulation.now() + Duration::from_secs(rng.below(FAULT_SECONDS / 6));
             } else {
                 self.simulation.inject(rng.choose(Fault::BASIC));
                 self.cluster.history.lock().count("faults injected");
@@ -244,7 +334,9 @@ impl Run {
     ///
     /// The new member is upgraded first, because the other members may agree on the new version before it is added.
     fn upgrade_next(&mut self) -> bool {
-        let Some(node) = self.cluster.not_upgraded.lock().pop_last() else { return false };
+        let Some(node) = self.cluster.not_upgraded.lock().pop_last() else {
+            return false;
+        };
         self.simulation.log(format_args!("node {node} is upgraded"));
         self.simulation.restart(node);
         self.cluster.history.lock().count("members upgraded");
@@ -254,13 +346,24 @@ impl Run {
     /// Ends all faults, and waits until all members have recovered.
     fn recover(&mut self) {
         let world = self.cluster.world.clone();
-        world.lock().recovering =
-            self.simulation.nodes().into_iter().map(|node| (node, "does not run".to_owned())).collect();
+        world.lock().recovering = self
+            .simulation
+            .nodes()
+            .into_iter()
+            .map(|node| (node, "does not run".to_owned()))
+            .collect();
         self.simulation.stop_faults();
         if !self.run_until(RECOVERY_MAX, |_| world.lock().recovering.is_empty()) {
-            let stuck: Vec<_> =
-                world.lock().recovering.iter().map(|(node, step)| format!("node {node} {step}")).collect();
-            self.fail(format!("{RECOVERY_MAX:?} after the last fault, {}", stuck.join("; ")));
+            let stuck: Vec<_> = world
+                .lock()
+                .recovering
+                .iter()
+                .map(|(node, step)| format!("node {node} {step}"))
+                .collect();
+            self.fail(format!(
+                "{RECOVERY_MAX:?} after the last fault, {}",
+                stuck.join("; ")
+            ));
         }
     }
 }

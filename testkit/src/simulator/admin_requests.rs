@@ -20,11 +20,19 @@ impl<E: Engine> Simulation<E> {
     }
 
     fn schedule_admin_request(&mut self, transfer: bool) {
-        let mean_ms = if transfer { self.faults.transfer_every_ms } else { self.faults.change_every_ms };
+        let mean_ms = if transfer {
+            self.faults.transfer_every_ms
+        } else {
+            self.faults.change_every_ms
+        };
         if mean_ms > 0 {
-            let wait =
-                draw_interval(&mut self.rngs.operator, Duration::from_millis(mean_ms), Resolution::Micros);
-            self.queue.schedule_in(wait, SimEvent::AdminRequest { transfer });
+            let wait = draw_interval(
+                &mut self.rngs.operator,
+                Duration::from_millis(mean_ms),
+                Resolution::Micros,
+            );
+            self.queue
+                .schedule_in(wait, SimEvent::AdminRequest { transfer });
         }
     }
 
@@ -36,31 +44,55 @@ impl<E: Engine> Simulation<E> {
         self.schedule_admin_request(transfer);
         let count = self.members.len() as u64;
         let at = self.rngs.operator.below(count) as usize;
-        let to = self.rngs.operator.one_in(2).then(|| NodeId(self.rngs.operator.below(count) + 1));
-        let Some(members) = self.members[at].engine().map(|engine| engine.membership().clone()) else {
+        let to = self
+            .rngs
+            .operator
+            .one_in(2)
+            .then(|| NodeId(self.rngs.operator.below(count) + 1));
+        let Some(members) = self.members[at]
+            .engine()
+            .map(|engine| engine.membership().clone())
+        else {
             return Ok(());
         };
-        let admin_request = if transfer { AdminRequest::Transfer { to } } else { self.draw_change(&members) };
+        let admin_request = if transfer {
+            AdminRequest::Transfer { to }
+        } else {
+            self.draw_change(&members)
+        };
         self.send_admin_request(at, admin_request)
     }
 
     /// Sends an admin request to a node, unless the node is down or paused.
     pub(super) fn send_admin_request(&mut self, at: usize, admin_request: AdminRequest) -> Checked {
         let now = self.queue.now();
-        let removes_leader = matches!(admin_request, AdminRequest::Remove { node } if self.leads(node));
+        let removes_leader =
+            matches!(admin_request, AdminRequest::Remove { node } if self.leads(node));
         let member = &mut self.members[at];
         let (local, receiver) = (member.local(now), (member.id, member.incarnation));
-        let Some(running) = member.running.as_mut().filter(|_| now >= member.paused_until) else {
+        let Some(running) = member
+            .running
+            .as_mut()
+            .filter(|_| now >= member.paused_until)
+        else {
             return Ok(());
         };
         let ticket = self.admin_requests.records.len() as u64 + 1;
         let leaving = leaving(running.replica.engine().membership(), &admin_request);
         let generation = running.status.generation;
-        running.replica.administer(local, admin_request.clone(), ticket);
+        running
+            .replica
+            .administer(local, admin_request.clone(), ticket);
         let what = || format!("an operator asks node {}: {admin_request:?}", receiver.0);
         self.journal.log(now, Kind::Request, receiver.0, what);
-        let record =
-            AdminRequestRecord { receiver, generation, admin_request, removes_leader, leaving, end: None };
+        let record = AdminRequestRecord {
+            receiver,
+            generation,
+            admin_request,
+            removes_leader,
+            leaving,
+            end: None,
+        };
         self.admin_requests.records.insert(ticket, record);
         self.advance_replica(at)
     }
@@ -68,17 +100,30 @@ impl<E: Engine> Simulation<E> {
     /// Draws a membership change for `members`. Some of the changes are invalid, and must be rejected.
     fn draw_change(&mut self, members: &Membership) -> AdminRequest {
         let all: Vec<NodeId> = self.members.iter().map(|member| member.id).collect();
-        let outside: Vec<NodeId> = all.iter().copied().filter(|node| !members.contains(*node)).collect();
+        let outside: Vec<NodeId> = all
+            .iter()
+            .copied()
+            .filter(|node| !members.contains(*node))
+            .collect();
         let inside: Vec<NodeId> = members.members().collect();
         let rng = &mut self.rngs.operator;
         let kind = rng.below(6);
-        let (new_node, learner) = (rng.pick(&outside).copied(), rng.pick(members.learners()).copied());
+        let (new_node, learner) = (
+            rng.pick(&outside).copied(),
+            rng.pick(members.learners()).copied(),
+        );
         let (anyone, leaving) = (rng.pick(&all).copied(), rng.pick(&inside).copied());
         let node = anyone.unwrap_or_default();
         match (kind, new_node, learner, leaving) {
-            (0 | 1, Some(node), _, _) => AdminRequest::AddLearner { node, address: format!("node-{node}") },
+            (0 | 1, Some(node), _, _) => AdminRequest::AddLearner {
+                node,
+                address: format!("node-{node}"),
+            },
             (1..=3, _, Some(node), _) => AdminRequest::Promote { node },
-            (2, _, None, _) => AdminRequest::SetAddress { node, address: format!("elsewhere-{node}") },
+            (2, _, None, _) => AdminRequest::SetAddress {
+                node,
+                address: format!("elsewhere-{node}"),
+            },
             (3 | 4, _, _, Some(node)) => AdminRequest::Remove { node },
             _ => {
                 let voters: Vec<NodeId> = all.iter().copied().filter(|_| rng.one_in(2)).collect();
@@ -95,9 +140,15 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Records the outcome of an admin request.
-    pub(super) fn admin_request_ended(&mut self, ticket: u64, result: Result<(), Error>) -> Checked {
+    pub(super) fn admin_request_ended(
+        &mut self,
+        ticket: u64,
+        result: Result<(), Error>,
+    ) -> Checked {
         let now = self.queue.now();
-        let Some(record) = self.admin_requests.records.get_mut(&ticket) else { return Ok(()) };
+        let Some(record) = self.admin_requests.records.get_mut(&ticket) else {
+            return Ok(());
+        };
         let mark = match (&result, &record.admin_request) {
             (Err(error), _) if error.may_have_happened() => "admin requests of unknown outcome",
             (Err(_), _) => "admin requests refused",
@@ -110,12 +161,21 @@ impl<E: Engine> Simulation<E> {
             (Ok(()), AdminRequest::Replace { .. }) => "memberships replaced",
             (Ok(()), AdminRequest::Transfer { .. }) => "leadership handed over",
         };
-        let what = || format!("an operator's admin request ends: {:?}: {result:?}", record.admin_request);
+        let what = || {
+            format!(
+                "an operator's admin request ends: {:?}: {result:?}",
+                record.admin_request
+            )
+        };
         self.journal.log(now, Kind::Answer, record.receiver.0, what);
         if result.is_ok() {
             self.checkers.admin_request_completed(record)?;
         }
-        let leaving = if result.is_ok() { std::mem::take(&mut record.leaving) } else { Vec::new() };
+        let leaving = if result.is_ok() {
+            std::mem::take(&mut record.leaving)
+        } else {
+            Vec::new()
+        };
         record.end = Some(result);
         self.count(mark);
         self.schedule_retirements(ticket, leaving);

@@ -25,9 +25,16 @@ impl<E: Engine> Simulation<E> {
             return Ok(());
         }
         let wait = self.rngs.client.between(100, 200_000);
-        self.queue.schedule_in(Duration::from_micros(wait), SimEvent::ClientRequest { client });
+        self.queue.schedule_in(
+            Duration::from_micros(wait),
+            SimEvent::ClientRequest { client },
+        );
         let write = !self.rngs.client.one_in(3);
-        let count = if self.rngs.client.one_in(4) { PIPELINE } else { 1 };
+        let count = if self.rngs.client.one_in(4) {
+            PIPELINE
+        } else {
+            1
+        };
         self.request(write, count)
     }
 
@@ -36,10 +43,18 @@ impl<E: Engine> Simulation<E> {
         let now = self.queue.now();
         let at = self.rngs.client.below(self.members.len() as u64) as usize;
         let padding = self.rngs.client.below(300) as usize;
-        let gives_up = self.rngs.client.one_in(10).then(|| self.rngs.client.between(1_000, 500_000));
+        let gives_up = self
+            .rngs
+            .client
+            .one_in(10)
+            .then(|| self.rngs.client.between(1_000, 500_000));
         let member = &mut self.members[at];
         let (local, receiver) = (member.local(now), (member.id, member.incarnation));
-        let Some(running) = member.running.as_mut().filter(|_| now >= member.paused_until) else {
+        let Some(running) = member
+            .running
+            .as_mut()
+            .filter(|_| now >= member.paused_until)
+        else {
             return Ok(());
         };
         let mut given_up = None;
@@ -47,24 +62,36 @@ impl<E: Engine> Simulation<E> {
             let kind = if write {
                 Operation::Write
             } else {
-                draw_level(&mut self.rngs.level, self.faults.read_level_one_in, &self.history)
+                draw_level(
+                    &mut self.rngs.level,
+                    self.faults.read_level_one_in,
+                    &self.history,
+                )
             };
             let op: OpId = self.history.begin(receiver, now, kind);
             self.journal.record(|| {
-                Event::when(now, Kind::Request).on(receiver.0).numbered(op).saying(describe_request(op, kind))
+                Event::when(now, Kind::Request)
+                    .on(receiver.0)
+                    .numbered(op)
+                    .saying(describe_request(op, kind))
             });
             if let Operation::Read { level, .. } = kind {
                 running.replica.read_at(local, level, op);
             } else {
                 let mut command = BytesMut::new();
                 let encoded = (op, vec![7_u8; padding]).encode(&mut command);
-                encoded.map_err(|error| Violation { property: "commands encode", what: error.0 })?;
+                encoded.map_err(|error| Violation {
+                    property: "commands encode",
+                    what: error.0,
+                })?;
                 running.replica.propose(local, command.freeze(), op);
             }
             given_up = gives_up.map(|wait| (op, wait));
         }
         let what = if write { "writes" } else { "reads" };
-        self.journal.line(now, || format!("{count} {what} are asked of node {}", receiver.0));
+        self.journal.line(now, || {
+            format!("{count} {what} are asked of node {}", receiver.0)
+        });
         if let Some((op, wait)) = given_up {
             self.schedule_at(now + Duration::from_micros(wait), SimEvent::GiveUp { op });
         }
@@ -82,11 +109,17 @@ impl<E: Engine> Simulation<E> {
     /// Records that a request ended with an error, and sometimes schedules a retry.
     pub(super) fn failed(&mut self, op: OpId, error: &Error, write: bool) {
         self.history.fail(op, self.queue.now(), error);
-        self.count(if error.may_have_happened() { "outcomes unknown" } else { "requests refused" });
+        self.count(if error.may_have_happened() {
+            "outcomes unknown"
+        } else {
+            "requests refused"
+        });
         let now = self.queue.now();
-        self.journal.line(now, || format!("request {op} ends: {error}"));
+        self.journal
+            .line(now, || format!("request {op} ends: {error}"));
         let receiver = self.history.receiver_of(op).unwrap_or_default();
-        self.journal.response(now, receiver, op, || error.to_string());
+        self.journal
+            .response(now, receiver, op, || error.to_string());
         if let Some(workload) = &mut self.workload {
             workload.fail(now, op);
         } else if !self.is_recovering() && self.rngs.client.one_in(3) {
@@ -111,13 +144,20 @@ fn draw_level(rng: &mut Random, one_in: u64, history: &History) -> Operation {
         return Operation::READ;
     }
     match (rng.below(3), history.last_answered()) {
-        (0, _) => Operation::Read { level: ReadLevel::Lease, floor: 0 },
-        (1, Some((index, _, before))) => {
-            Operation::Read { level: ReadLevel::AtLeast(Index(index)), floor: before + 1 }
-        }
+        (0, _) => Operation::Read {
+            level: ReadLevel::Lease,
+            floor: 0,
+        },
+        (1, Some((index, _, before))) => Operation::Read {
+            level: ReadLevel::AtLeast(Index(index)),
+            floor: before + 1,
+        },
         _ => {
             let max_lag = Duration::from_millis(rng.between(10, 3_000));
-            Operation::Read { level: ReadLevel::Stale { max_lag }, floor: 0 }
+            Operation::Read {
+                level: ReadLevel::Stale { max_lag },
+                floor: 0,
+            }
         }
     }
 }

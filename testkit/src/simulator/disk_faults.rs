@@ -15,14 +15,22 @@ impl<E: Engine> Simulation<E> {
     /// Returns whether every initial member with an intact disk has recorded the disks of all other initial members. The bootstrap needs all
     /// initial members, so no disk may be lost earlier.
     pub(super) fn is_bootstrapped(&self) -> bool {
-        let has_bootstrapped =
-            |member: &super::Member<E>| has_disk_fault(member) || member.disk.outline().snapshot.is_some();
-        self.members.iter().filter(|member| member.is_initial()).all(has_bootstrapped)
+        let has_bootstrapped = |member: &super::Member<E>| {
+            has_disk_fault(member) || member.disk.outline().snapshot.is_some()
+        };
+        self.members
+            .iter()
+            .filter(|member| member.is_initial())
+            .all(has_bootstrapped)
     }
 
     /// Returns whether the member may lose its disk without the cluster losing its majority of intact disks.
     fn may_lose(&self, at: usize) -> bool {
-        let faulty_count = self.members.iter().filter(|member| has_disk_fault(member)).count();
+        let faulty_count = self
+            .members
+            .iter()
+            .filter(|member| has_disk_fault(member))
+            .count();
         let member = &self.members[at];
         member.running.is_some()
             && !has_disk_fault(member)
@@ -32,10 +40,22 @@ impl<E: Engine> Simulation<E> {
 
     /// Makes one of the next operations of a disk fail.
     pub(super) fn disk_error(&mut self, at: usize, rng: &mut Random) {
-        let usual = if rng.one_in(2) { DiskFault::Error } else { DiskFault::Full };
-        let rare = [DiskFault::FailedRead, DiskFault::ShortWrite, DiskFault::StaysFull];
+        let usual = if rng.one_in(2) {
+            DiskFault::Error
+        } else {
+            DiskFault::Full
+        };
+        let rare = [
+            DiskFault::FailedRead,
+            DiskFault::ShortWrite,
+            DiskFault::StaysFull,
+        ];
         let is_rare = rng.one_in(self.faults.rare_disk_error_one_in);
-        let fault = if is_rare { rng.pick(&rare).copied().unwrap_or(usual) } else { usual };
+        let fault = if is_rare {
+            rng.pick(&rare).copied().unwrap_or(usual)
+        } else {
+            usual
+        };
         if self.members[at].disk.inject(fault, rng) {
             self.count(fault.name());
         }
@@ -46,15 +66,22 @@ impl<E: Engine> Simulation<E> {
         if !self.may_lose(at) {
             return;
         }
-        let fault =
-            [DiskFault::FlippedBit, DiskFault::ZeroedSector, DiskFault::RolledBack, DiskFault::RolledBack]
-                [rng.below(4) as usize];
+        let fault = [
+            DiskFault::FlippedBit,
+            DiskFault::ZeroedSector,
+            DiskFault::RolledBack,
+            DiskFault::RolledBack,
+        ][rng.below(4) as usize];
         // A failed close leaves no end marker after the last batch. Without the marker, corruption of that batch looks like a torn write.
         self.members[at].disk.cancel_faults();
         self.members[at].end();
         if self.members[at].disk.inject(fault, rng) {
             self.members[at].disk.damaged = Some(fault);
-            self.count(if fault == DiskFault::RolledBack { fault.name() } else { "disks damaged" });
+            self.count(if fault == DiskFault::RolledBack {
+                fault.name()
+            } else {
+                "disks damaged"
+            });
         }
         let how = format!("ends; on its disk: {}", fault.name());
         self.process_ended(at, "orderly ends", &how, Duration::from_millis(200));
@@ -72,9 +99,15 @@ impl<E: Engine> Simulation<E> {
         self.checkers.wiped(&self.members[at], at);
         self.count(DiskFault::Wiped.name());
         let down = Duration::from_micros(rng.below(self.faults.down_max_ms * 1000 + 1000));
-        self.process_ended(at, "crashes", "loses its disk; it has an empty one now", down);
+        self.process_ended(
+            at,
+            "crashes",
+            "loses its disk; it has an empty one now",
+            down,
+        );
         let can_change_members = E::CAPABILITIES.membership_change;
-        self.members[at].disk.is_substitute = can_change_members && down.as_micros().is_multiple_of(2);
+        self.members[at].disk.is_substitute =
+            can_change_members && down.as_micros().is_multiple_of(2);
         if can_change_members && !self.members[at].disk.is_substitute {
             let node = self.members[at].id;
             let wait = Duration::from_micros(rng.between(50_000, 2_000_000));
@@ -89,8 +122,10 @@ impl<E: Engine> Simulation<E> {
         }
         let wait = Duration::from_micros(self.rngs.operator.between(100_000, 1_000_000));
         let at = self.rngs.operator.below(self.members.len() as u64) as usize;
-        let members =
-            self.members[at].engine().map(Engine::membership).filter(|_| self.members[at].id != node);
+        let members = self.members[at]
+            .engine()
+            .map(Engine::membership)
+            .filter(|_| self.members[at].id != node);
         let next = match (members, self.members[position(node)].store()) {
             (Some(members), Some(new_store)) => next_step(members, node, new_store),
             _ => ReadmitStep::Wait,
@@ -123,11 +158,14 @@ enum ReadmitStep {
 fn next_step(members: &Membership, node: NodeId, new_store: StoreId) -> ReadmitStep {
     match members.store(node) {
         Some(known) if known != new_store => ReadmitStep::Request(AdminRequest::Remove { node }),
-        _ if !members.contains(node) => {
-            ReadmitStep::Request(AdminRequest::AddLearner { node, address: String::new() })
-        }
+        _ if !members.contains(node) => ReadmitStep::Request(AdminRequest::AddLearner {
+            node,
+            address: String::new(),
+        }),
         None => ReadmitStep::Wait,
-        Some(_) if members.learners().contains(&node) => ReadmitStep::Request(AdminRequest::Promote { node }),
+        Some(_) if members.learners().contains(&node) => {
+            ReadmitStep::Request(AdminRequest::Promote { node })
+        }
         Some(_) => ReadmitStep::Done,
     }
 }

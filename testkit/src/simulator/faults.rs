@@ -110,7 +110,8 @@ impl NetworkFaults {
     pub(super) const fn link_model(&self) -> LinkModel {
         LinkModel {
             order: FrameOrder::Unordered,
-            delay: Duration::from_micros(self.delay_min_us)..=Duration::from_micros(self.delay_max_us),
+            delay: Duration::from_micros(self.delay_min_us)
+                ..=Duration::from_micros(self.delay_max_us),
             loss_one_in: self.loss_one_in,
             duplicate_one_in: self.duplicate_one_in,
             late_one_in: self.spike_one_in,
@@ -121,8 +122,14 @@ impl NetworkFaults {
 
     /// Returns the model of the recovery phase: the same delays, and no faults.
     pub(super) const fn reliable_link_model(&self) -> LinkModel {
-        Self { loss_one_in: 0, duplicate_one_in: 0, spike_one_in: 0, queue_frames_max: 0, ..*self }
-            .link_model()
+        Self {
+            loss_one_in: 0,
+            duplicate_one_in: 0,
+            spike_one_in: 0,
+            queue_frames_max: 0,
+            ..*self
+        }
+        .link_model()
     }
 }
 
@@ -166,7 +173,13 @@ pub const KINDS: [&str; 30] = [
 impl Faults {
     /// Draws fault rates. Each kind of fault is enabled in about 2 of 3 runs.
     pub fn draw(random: &mut Random) -> Self {
-        let mut sometimes = |low, high| if random.one_in(3) { 0 } else { random.between(low, high) };
+        let mut sometimes = |low, high| {
+            if random.one_in(3) {
+                0
+            } else {
+                random.between(low, high)
+            }
+        };
         let no_faults = Self::none();
         let mut faults = Self {
             network: NetworkFaults {
@@ -269,7 +282,8 @@ impl Faults {
     pub(super) const fn disk_latency(&self) -> DiskLatency {
         DiskLatency {
             resolution: Resolution::Micros,
-            normal: Duration::from_micros(self.write_min_us)..=Duration::from_micros(self.write_max_us),
+            normal: Duration::from_micros(self.write_min_us)
+                ..=Duration::from_micros(self.write_max_us),
             stall_one_in: self.stall_one_in,
             stall_max: Duration::from_micros(self.stall_max_us),
         }

@@ -11,13 +11,28 @@ impl<E: Engine> Simulation<E> {
     /// Sends the frames of the member at position `at`. Reports a full queue to the replica, as a transport does.
     pub(super) fn send(&mut self, at: usize, frames: impl Iterator<Item = OutgoingFrame>) {
         let (now, from, node_count) = (self.queue.now(), self.members[at].id, self.members.len());
-        for OutgoingFrame { to, lane, frame, .. } in frames.filter(|frame| position(frame.to) < node_count) {
+        for OutgoingFrame {
+            to, lane, frame, ..
+        } in frames.filter(|frame| position(frame.to) < node_count)
+        {
             self.report.trace = mix(self.report.trace, frame.len() as u64 ^ to.0 << 32);
-            let outgoing = Outgoing { from, to, lane, frame, is_connected: true };
-            let sent = self.network.send(outgoing, &mut self.queue, &mut self.journal);
+            let outgoing = Outgoing {
+                from,
+                to,
+                lane,
+                frame,
+                is_connected: true,
+            };
+            let sent = self
+                .network
+                .send(outgoing, &mut self.queue, &mut self.journal);
             let member = &mut self.members[at];
             let local = member.local(now);
-            if let Some(running) = member.running.as_mut().filter(|_| sent == Err(DropCause::QueueFull)) {
+            if let Some(running) = member
+                .running
+                .as_mut()
+                .filter(|_| sent == Err(DropCause::QueueFull))
+            {
                 running.replica.not_sent(local, to, None, SendError::Full);
             }
         }
@@ -26,8 +41,14 @@ impl<E: Engine> Simulation<E> {
     /// Delivers a frame, unless its connection has broken or its receiver is down.
     pub(super) fn deliver(&mut self, packet: Packet) -> Checked {
         let (from, at) = (packet.from, position(packet.to));
-        let rejection = self.members[at].running.is_none().then_some(DropCause::ReceiverDown);
-        match self.network.receive(packet, rejection, &self.queue, &mut self.journal) {
+        let rejection = self.members[at]
+            .running
+            .is_none()
+            .then_some(DropCause::ReceiverDown);
+        match self
+            .network
+            .receive(packet, rejection, &self.queue, &mut self.journal)
+        {
             Some(frame) => self.arrival(at, TransportEvent::Frame { from, frame }),
             None => Ok(()),
         }

@@ -24,7 +24,10 @@ impl<E: Engine> Simulation<E> {
         }
         self.count("initial states given");
         if self.faults.crash_every_ms > 0 && rng.one_in(2) {
-            self.schedule_at(Time(rng.below(BOOTSTRAP_NANOS)), SimEvent::Fault(Fault::EarlyCrash));
+            self.schedule_at(
+                Time(rng.below(BOOTSTRAP_NANOS)),
+                SimEvent::Fault(Fault::EarlyCrash),
+            );
         }
     }
 
@@ -33,6 +36,9 @@ impl<E: Engine> Simulation<E> {
         if !self.is_bootstrapped() {
             self.count("crashes during a bootstrap");
         }
-        self.crash(chosen % self.plan.nodes() as usize, Duration::from_millis(rng.below(500)));
+        self.crash(
+            chosen % self.plan.nodes() as usize,
+            Duration::from_millis(rng.below(500)),
+        );
     }
 }

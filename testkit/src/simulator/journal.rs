@@ -16,9 +16,13 @@ impl Journal {
     ) {
         let (role, generation, last) = (after.role.as_str(), after.generation, after.last);
         if before.role != after.role || before.generation != after.generation {
-            self.line(now, || format!("node {node} is {role} at {generation}, its log ends at {last}"));
+            self.line(now, || {
+                format!("node {node} is {role} at {generation}, its log ends at {last}")
+            });
         }
-        if (before.role, before.generation, before.leader) != (after.role, after.generation, after.leader) {
+        if (before.role, before.generation, before.leader)
+            != (after.role, after.generation, after.leader)
+        {
             self.record_status(now, node, after);
         }
         if before.commit != after.commit {
@@ -31,39 +35,69 @@ impl Journal {
     /// Records a node's role, generation, leader and last index.
     pub(super) fn record_status(&mut self, now: Time, node: NodeId, status: EngineStatus) {
         self.record(|| {
-            let leader =
-                status.leader.map_or("no leader known".to_owned(), |it| format!("leader: node {it}"));
+            let leader = status.leader.map_or("no leader known".to_owned(), |it| {
+                format!("leader: node {it}")
+            });
             let text = format!("{leader}; its log ends at {}", status.last);
-            Event::when(now, Kind::Role).on(node).standing(status).saying(text)
+            Event::when(now, Kind::Role)
+                .on(node)
+                .standing(status)
+                .saying(text)
         });
     }
 
     /// Records the response to a request.
-    pub(super) fn response(&mut self, now: Time, node: NodeId, op: u64, what: impl FnOnce() -> String) {
-        self.record(|| Event::when(now, Kind::Answer).on(node).numbered(op).saying(what()));
+    pub(super) fn response(
+        &mut self,
+        now: Time,
+        node: NodeId,
+        op: u64,
+        what: impl FnOnce() -> String,
+    ) {
+        self.record(|| {
+            Event::when(now, Kind::Answer)
+                .on(node)
+                .numbered(op)
+                .saying(what())
+        });
     }
 
     /// Records that a snapshot up to `upto` was taken, received or restored.
     pub(super) fn snapshot(&mut self, now: Time, node: NodeId, upto: Index, what: &str) {
-        self.record(|| Event::when(now, Kind::Snapshot).on(node).about(upto.0, upto.0).saying(what));
+        self.record(|| {
+            Event::when(now, Kind::Snapshot)
+                .on(node)
+                .about(upto.0, upto.0)
+                .saying(what)
+        });
     }
 
     /// Records that a node submits `batch` to its log.
     pub(super) fn writes(&mut self, now: Time, node: NodeId, seq: WriteSeq, batch: &Batch) {
         self.record(|| {
-            let (mut event, mut parts) = (Event::when(now, Kind::Write).on(node).numbered(seq.0), Vec::new());
+            let (mut event, mut parts) = (
+                Event::when(now, Kind::Write).on(node).numbered(seq.0),
+                Vec::new(),
+            );
             for op in batch.ops() {
                 match op {
                     Op::Put(entry) => {
                         let index = entry.index.0;
-                        let first = event.first.or(event.last).map_or(index, |first| first.min(index));
+                        let first = event
+                            .first
+                            .or(event.last)
+                            .map_or(index, |first| first.min(index));
                         let last = event.last.map_or(index, |last| last.max(index));
                         event = event.about(first, last);
                         event.term = Some(entry.generation.to_string());
                     }
                     Op::HardState(_) => parts.push("votes and promises".to_owned()),
-                    Op::TruncateFrom(from) => parts.push(format!("removes all from entry {from} on")),
-                    Op::Compact { upto, .. } => parts.push(format!("compacts the log up to entry {upto}")),
+                    Op::TruncateFrom(from) => {
+                        parts.push(format!("removes all from entry {from} on"))
+                    }
+                    Op::Compact { upto, .. } => {
+                        parts.push(format!("compacts the log up to entry {upto}"))
+                    }
                     Op::SnapshotMark(mark) => {
                         parts.push(format!("a snapshot covers all up to entry {}", mark.index));
                     }

@@ -33,8 +33,8 @@ use consensus_api::{Engine, Generation, Index, Membership, NodeId, SnapshotMark,
 use node::{ChunkRead, ChunkWrite, Load, NodeConfig, SnapshotSource};
 
 pub use crate::cluster::{
-    AdminRequestRecord, AdminRequests, Disk, DiskFault, History, Image, KEYS, Ledger, Medium, Member,
-    Operation, OperationKind, OperationResult, SessionRequest, SessionRequests, Violation,
+    AdminRequestRecord, AdminRequests, Disk, DiskFault, History, Image, KEYS, Ledger, Medium,
+    Member, Operation, OperationKind, OperationResult, SessionRequest, SessionRequests, Violation,
 };
 pub use crate::kernel::network::{Network, NetworkCounts};
 pub use coverage::absent;
@@ -45,7 +45,9 @@ pub use workload::{RunningNode, Turn, Workload};
 
 // Released names.
 #[doc(hidden)]
-pub use self::{AdminRequestRecord as Asked, SessionRequest as NumberedRequest, SessionRequests as Numbered};
+pub use self::{
+    AdminRequestRecord as Asked, SessionRequest as NumberedRequest, SessionRequests as Numbered,
+};
 
 use crate::Random;
 use crate::checkers::Checkers;
@@ -75,12 +77,14 @@ impl Plan {
     /// Returns the number of nodes, given or drawn.
     pub fn nodes(&self) -> u64 {
         let mut setup = Random::new(self.seed).stream("size", 0);
-        self.nodes.unwrap_or_else(|| [3, 3, 5, 5, 1][setup.below(5) as usize])
+        self.nodes
+            .unwrap_or_else(|| [3, 3, 5, 5, 1][setup.below(5) as usize])
     }
 
     /// Returns the fault rates, given or drawn.
     pub fn faults(&self) -> Faults {
-        self.faults.unwrap_or_else(|| Faults::draw(&mut Random::new(self.seed).stream("faults", 0)))
+        self.faults
+            .unwrap_or_else(|| Faults::draw(&mut Random::new(self.seed).stream("faults", 0)))
     }
 }
 
@@ -248,9 +252,14 @@ impl<E: Engine> Simulation<E> {
         let random = Random::new(plan.seed);
         let mut setup = random.stream("setup", 0);
         let (nodes, faults) = (plan.nodes(), plan.faults().for_engine(E::CAPABILITIES));
-        let spares = if faults.change_every_ms > 0 { admin_requests::SPARES } else { 0 };
+        let spares = if faults.change_every_ms > 0 {
+            admin_requests::SPARES
+        } else {
+            0
+        };
         let ids: Vec<NodeId> = (1..=nodes + spares).map(NodeId).collect();
-        let initial_members = Membership::of_voters((1..=nodes).map(NodeId)).expect("a few members");
+        let initial_members =
+            Membership::of_voters((1..=nodes).map(NodeId)).expect("a few members");
         let placement = Placement::draw(&faults, &random);
         let members = ids.iter().map(|id| {
             let clock_error = ClockError {
@@ -264,8 +273,11 @@ impl<E: Engine> Simulation<E> {
             let config = placement.configure(*id, config, &random);
             let disk = disks(*id, random.stream("medium", id.0).next());
             // A spare node starts with an empty membership, and waits to be added.
-            let membership =
-                if initial_members.contains(*id) { initial_members.clone() } else { Membership::default() };
+            let membership = if initial_members.contains(*id) {
+                initial_members.clone()
+            } else {
+                Membership::default()
+            };
             Member::new(
                 *id,
                 membership,
@@ -303,10 +315,16 @@ impl<E: Engine> Simulation<E> {
             simulation.schedule_at(Time::ZERO, SimEvent::Restart { node });
         }
         for client in 0..CLIENTS {
-            simulation.schedule_at(Time(1_000_000 * (client + 1)), SimEvent::ClientRequest { client });
+            simulation.schedule_at(
+                Time(1_000_000 * (client + 1)),
+                SimEvent::ClientRequest { client },
+            );
         }
         for client in 0..faults.session_clients {
-            simulation.schedule_at(Time(1_500_000 * (client + 1)), SimEvent::SessionRequest { client });
+            simulation.schedule_at(
+                Time(1_500_000 * (client + 1)),
+                SimEvent::SessionRequest { client },
+            );
         }
         simulation.schedule_faults();
         simulation.schedule_admin_requests();
@@ -345,7 +363,11 @@ fn draw_config(faults: &Faults, random: &mut Random) -> NodeConfig {
         .entry_bytes_max(either(256, 1 << 20))
         .apply_bytes_max(either(2 << 10, 16 << 20))
         .apply_ahead_bytes_max(either(0, 4 << 10))
-        .snapshot_every_bytes(if faults.snapshot_every_entries == 0 { 0 } else { u64::MAX / 2 })
+        .snapshot_every_bytes(if faults.snapshot_every_entries == 0 {
+            0
+        } else {
+            u64::MAX / 2
+        })
         .snapshot_every_entries(faults.snapshot_every_entries)
         .keep_bytes(either(0, 4 << 10) as u64)
         .keep_bytes_max(faults.keep_bytes_max)
@@ -357,5 +379,7 @@ fn draw_config(faults: &Faults, random: &mut Random) -> NodeConfig {
 
 /// Adds `part` to a running digest.
 fn mix(digest: u64, part: u64) -> u64 {
-    (digest ^ part).wrapping_mul(0x0100_0000_01b3).rotate_left(31)
+    (digest ^ part)
+        .wrapping_mul(0x0100_0000_01b3)
+        .rotate_left(31)
 }

@@ -46,11 +46,21 @@ pub(super) enum Fault {
 impl<E: Engine> Simulation<E> {
     pub(super) fn schedule_faults(&mut self) {
         use Fault::{
-            Break, Crash, DiskDamage, DiskError, DiskWipe, Garbage, Jump, Partition, Pause, UnknownPeer,
+            Break, Crash, DiskDamage, DiskError, DiskWipe, Garbage, Jump, Partition, Pause,
+            UnknownPeer,
         };
-        for fault in
-            [Crash, Partition, Pause, Break, Garbage, Jump, DiskError, DiskDamage, UnknownPeer, DiskWipe]
-        {
+        for fault in [
+            Crash,
+            Partition,
+            Pause,
+            Break,
+            Garbage,
+            Jump,
+            DiskError,
+            DiskDamage,
+            UnknownPeer,
+            DiskWipe,
+        ] {
             self.schedule_fault(fault);
         }
     }
@@ -71,8 +81,11 @@ impl<E: Engine> Simulation<E> {
             Fault::DiskWipe => self.faults.disk_wipe_every_ms,
         };
         if mean_ms > 0 {
-            let wait =
-                draw_interval(&mut self.rngs.crash, Duration::from_millis(mean_ms), Resolution::Micros);
+            let wait = draw_interval(
+                &mut self.rngs.crash,
+                Duration::from_millis(mean_ms),
+                Resolution::Micros,
+            );
             self.queue.schedule_in(wait, SimEvent::Fault(fault));
         }
     }
@@ -82,7 +95,9 @@ impl<E: Engine> Simulation<E> {
             return Ok(());
         }
         self.schedule_fault(fault);
-        let Some(mut rng) = self.schedule.admit_with_stream(&self.rngs.crash) else { return Ok(()) };
+        let Some(mut rng) = self.schedule.admit_with_stream(&self.rngs.crash) else {
+            return Ok(());
+        };
         let count = self.members.len() as u64;
         let (chosen, other) = (rng.below(count) as usize, rng.below(count) as usize);
         match fault {
@@ -102,15 +117,22 @@ impl<E: Engine> Simulation<E> {
                 let (shape, links) = partition::any_shape(&ids, &mut rng);
                 self.network.partition(&links);
                 self.count("partitions");
-                let what =
-                    || format!("network partition ({shape}); cut links: {}", partition::describe(&links));
-                self.journal.log(self.queue.now(), Kind::Partition, None, what);
-                let duration = Duration::from_micros(rng.below(self.faults.partition_max_ms * 1000));
+                let what = || {
+                    format!(
+                        "network partition ({shape}); cut links: {}",
+                        partition::describe(&links)
+                    )
+                };
+                self.journal
+                    .log(self.queue.now(), Kind::Partition, None, what);
+                let duration =
+                    Duration::from_micros(rng.below(self.faults.partition_max_ms * 1000));
                 let flaps = rng.one_in(4);
                 let duration = if flaps { duration / 20 } else { duration };
                 self.queue.schedule_in(duration, SimEvent::Heal);
                 if flaps {
-                    self.queue.schedule_in(duration * 2, SimEvent::Fault(Fault::Flap));
+                    self.queue
+                        .schedule_in(duration * 2, SimEvent::Fault(Fault::Flap));
                 }
             }
             Fault::Pause => {
@@ -123,13 +145,28 @@ impl<E: Engine> Simulation<E> {
                 });
             }
             Fault::Break => {
-                return self.break_connection(chosen, other, Duration::from_micros(rng.below(50_000)));
+                return self.break_connection(
+                    chosen,
+                    other,
+                    Duration::from_micros(rng.below(50_000)),
+                );
             }
             Fault::Garbage => {
-                let bytes: Vec<u8> = (0..rng.below(40)).map(|_| rng.next() as u8 | 0x80).collect();
+                let bytes: Vec<u8> = (0..rng.below(40))
+                    .map(|_| rng.next() as u8 | 0x80)
+                    .collect();
                 self.count("frames of nonsense");
-                let frame = Frame { head: bytes.into(), body: Bytes::new() };
-                return self.arrival(chosen, TransportEvent::Frame { from: NodeId(other as u64 + 1), frame });
+                let frame = Frame {
+                    head: bytes.into(),
+                    body: Bytes::new(),
+                };
+                return self.arrival(
+                    chosen,
+                    TransportEvent::Frame {
+                        from: NodeId(other as u64 + 1),
+                        frame,
+                    },
+                );
             }
             Fault::UnknownPeer => return self.unknown_peer(chosen, &mut rng),
             Fault::Jump => self.jump(chosen, &mut rng),
@@ -163,13 +200,22 @@ impl<E: Engine> Simulation<E> {
     }
 
     /// Fails the open requests of a node whose process has ended, and schedules its restart.
-    pub(super) fn process_ended(&mut self, at: usize, mark: &'static str, how: &str, down: Duration) {
+    pub(super) fn process_ended(
+        &mut self,
+        at: usize,
+        mark: &'static str,
+        how: &str,
+        down: Duration,
+    ) {
         let (node, incarnation) = (self.members[at].id, self.members[at].incarnation);
         self.checkers.crashed(at);
-        self.history.abandon_open((node, incarnation), self.queue.now());
+        self.history
+            .abandon_open((node, incarnation), self.queue.now());
         self.admin_requests.abandon_open((node, incarnation));
         self.count(mark);
-        self.journal.log(self.queue.now(), Kind::Stop, node, || format!("node {node} {how}"));
+        self.journal.log(self.queue.now(), Kind::Stop, node, || {
+            format!("node {node} {how}")
+        });
         self.queue.schedule_in(down, SimEvent::Restart { node });
         self.report_down(node);
     }
@@ -177,7 +223,12 @@ impl<E: Engine> Simulation<E> {
     /// With a probability of 1/2, reports to the other nodes that `peer` is down. A machine that has lost its power refuses no connection.
     fn report_down(&mut self, peer: NodeId) {
         if self.rngs.crash.one_in(2) {
-            for node in self.members.iter().map(|member| member.id).filter(|node| *node != peer) {
+            for node in self
+                .members
+                .iter()
+                .map(|member| member.id)
+                .filter(|node| *node != peer)
+            {
                 let delay = Duration::from_micros(self.rngs.crash.below(60_000));
                 self.queue.schedule_in(delay, SimEvent::Down { node, peer });
             }
@@ -193,7 +244,12 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn stopped_by_disk(&mut self, at: usize, cause: &str) {
         self.members[at].end();
         let down = Duration::from_micros(self.rngs.crash.below(1_000_000));
-        self.process_ended(at, "nodes stopped by their disk", &format!("stops: {cause}"), down);
+        self.process_ended(
+            at,
+            "nodes stopped by their disk",
+            &format!("stops: {cause}"),
+            down,
+        );
     }
 
     /// Simulates an unknown peer. A transport rejects a node of another cluster, and reports the rejection. A non-member that knows the secret
@@ -203,13 +259,30 @@ impl<E: Engine> Simulation<E> {
         if rng.one_in(3) {
             self.count("nodes of other clusters refused");
             let reason = format!("node {unknown_peer} is of another cluster");
-            return self.arrival(at, TransportEvent::Refused { peer: Some(unknown_peer), reason });
+            return self.arrival(
+                at,
+                TransportEvent::Refused {
+                    peer: Some(unknown_peer),
+                    reason,
+                },
+            );
         }
         self.count("strangers' frames");
-        let bytes: Vec<u8> = (0..rng.below(60)).map(|_| rng.next() as u8 | 0x80).collect();
-        let frame = Frame { head: bytes.into(), body: Bytes::new() };
+        let bytes: Vec<u8> = (0..rng.below(60))
+            .map(|_| rng.next() as u8 | 0x80)
+            .collect();
+        let frame = Frame {
+            head: bytes.into(),
+            body: Bytes::new(),
+        };
         self.arrival(at, TransportEvent::Connected(unknown_peer))?;
-        self.arrival(at, TransportEvent::Frame { from: unknown_peer, frame })?;
+        self.arrival(
+            at,
+            TransportEvent::Frame {
+                from: unknown_peer,
+                frame,
+            },
+        )?;
         self.arrival(at, TransportEvent::Unreachable(unknown_peer))
     }
 
@@ -224,7 +297,8 @@ impl<E: Engine> Simulation<E> {
         self.report_down(a_id);
         let what = || format!("the connection of nodes {a_id} and {b_id} breaks");
         self.journal.log(self.queue.now(), Kind::Link, a_id, what);
-        self.queue.schedule_in(downtime, SimEvent::Reconnect { a: a_id, b: b_id });
+        self.queue
+            .schedule_in(downtime, SimEvent::Reconnect { a: a_id, b: b_id });
         self.arrival(a, TransportEvent::Unreachable(b_id))?;
         self.arrival(b, TransportEvent::Unreachable(a_id))
     }
@@ -240,7 +314,10 @@ impl<E: Engine> Simulation<E> {
     /// Passes a transport event to a node, unless the node is paused or down.
     pub(super) fn arrival(&mut self, at: usize, arrival: TransportEvent) -> Checked {
         let member = &mut self.members[at];
-        let (local, wall) = (member.local(self.queue.now()), member.wall(self.queue.now()));
+        let (local, wall) = (
+            member.local(self.queue.now()),
+            member.wall(self.queue.now()),
+        );
         if self.queue.now() < member.paused_until {
             return Ok(());
         }
@@ -263,12 +340,18 @@ impl<E: Engine> Simulation<E> {
             let min = Duration::from_millis(self.rngs.crash.between(500, 1_500));
             let heartbeat = min / self.rngs.crash.between(4, 12) as u32;
             let config = &mut self.members[at].config;
-            (config.heartbeat, config.election_timeout_min, config.election_timeout_max) =
-                (heartbeat, min, min * 2);
+            (
+                config.heartbeat,
+                config.election_timeout_min,
+                config.election_timeout_max,
+            ) = (heartbeat, min, min * 2);
             self.count("restarts with other timing");
         }
         let damaged = self.members[at].disk.damaged;
-        match (self.members[at].start(self.queue.now(), self.workload.is_some()), damaged) {
+        match (
+            self.members[at].start(self.queue.now(), self.workload.is_some()),
+            damaged,
+        ) {
             (Ok(()), _) => {}
             (Err(StartFailure::Refused(error)), Some(fault)) => {
                 self.members[at].lost = true;
@@ -278,11 +361,13 @@ impl<E: Engine> Simulation<E> {
                 });
                 return Ok(());
             }
-            (Err(StartFailure::Refused(StorageError::Io { .. } | StorageError::Full { .. })), None)
-                if !self.is_recovering() =>
-            {
+            (
+                Err(StartFailure::Refused(StorageError::Io { .. } | StorageError::Full { .. })),
+                None,
+            ) if !self.is_recovering() => {
                 self.members[at].end();
-                self.queue.schedule_in(Duration::from_millis(100), SimEvent::Restart { node });
+                self.queue
+                    .schedule_in(Duration::from_millis(100), SimEvent::Restart { node });
                 return Ok(());
             }
             (Err(StartFailure::Refused(error)), None) => {
@@ -298,9 +383,12 @@ impl<E: Engine> Simulation<E> {
                 });
             }
         }
-        self.journal.log(self.queue.now(), Kind::Start, node, || format!("node {node} starts"));
+        self.journal.log(self.queue.now(), Kind::Start, node, || {
+            format!("node {node} starts")
+        });
         if let Some(running) = &self.members[at].running {
-            self.journal.record_status(self.queue.now(), node, running.status);
+            self.journal
+                .record_status(self.queue.now(), node, running.status);
         }
         self.checkers.restarted(&self.members[at], at)?;
         self.start_workload(at);
@@ -311,9 +399,12 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn start_recovery(&mut self) -> Checked {
         self.schedule.stop(self.queue.elapsed());
         self.network.heal();
-        self.network.set_model(self.faults.network.reliable_link_model());
+        self.network
+            .set_model(self.faults.network.reliable_link_model());
         self.disk_latency.stall_one_in = 0;
-        self.journal.log(self.queue.now(), Kind::Heal, None, || "faults stop".to_owned());
+        self.journal.log(self.queue.now(), Kind::Heal, None, || {
+            "faults stop".to_owned()
+        });
         for at in 0..self.members.len() {
             self.members[at].paused_until = Time::ZERO;
             self.members[at].disk.cancel_faults();

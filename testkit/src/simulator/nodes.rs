@@ -18,20 +18,28 @@ use crate::recording::{Event, Kind};
 const FULL_DISK_RETRY: Duration = Duration::from_millis(50);
 
 impl<E: Engine> Simulation<E> {
-    pub(super) fn handle_node_event(&mut self, node: NodeId, incarnation: u64, what: NodeEvent) -> Checked {
+    pub(super) fn handle_node_event(
+        &mut self,
+        node: NodeId,
+        incarnation: u64,
+        what: NodeEvent,
+    ) -> Checked {
         let (now, at) = (self.queue.now(), position(node));
         let member = &mut self.members[at];
         if member.incarnation != incarnation {
             return Ok(());
         }
         let local = member.local(now);
-        let Some(running) = &mut member.running else { return Ok(()) };
+        let Some(running) = &mut member.running else {
+            return Ok(());
+        };
         match what {
             NodeEvent::Wake => running.wake_at = Time::MAX,
             NodeEvent::Flush => {}
             NodeEvent::Written => match member.disk.finish() {
                 Ok(Some(seq)) => {
-                    self.journal.record(|| Event::when(now, Kind::Durable).on(node).numbered(seq.0));
+                    self.journal
+                        .record(|| Event::when(now, Kind::Durable).on(node).numbered(seq.0));
                     running.replica.durable(local, seq);
                     self.checkers.written(&self.members, at)?;
                 }
@@ -62,12 +70,19 @@ impl<E: Engine> Simulation<E> {
                 });
             }
             NodeEvent::ReadChunk(ChunkRead { to, index, offset }) => {
-                let found =
-                    member.disk.snapshot().filter(|(mark, _)| index.is_none_or(|it| it == mark.index));
+                let found = member
+                    .disk
+                    .snapshot()
+                    .filter(|(mark, _)| index.is_none_or(|it| it == mark.index));
                 let chunk = found.map(|(mark, bytes)| {
                     let upto = bytes.len().min(offset as usize + CHUNK_BYTES);
                     let piece = bytes.slice(offset as usize..upto);
-                    Chunk { mark: mark.clone(), total: bytes.len() as u64, offset, bytes: piece }
+                    Chunk {
+                        mark: mark.clone(),
+                        total: bytes.len() as u64,
+                        offset,
+                        bytes: piece,
+                    }
                 });
                 running.replica.chunk_read(
                     local,
@@ -102,8 +117,15 @@ impl<E: Engine> Simulation<E> {
         let now = self.queue.now();
         let member = &mut self.members[at];
         let local = member.local(now);
-        let Some(running) = &mut member.running else { return Ok(()) };
-        let Chunk { mark, total, offset, bytes } = chunk;
+        let Some(running) = &mut member.running else {
+            return Ok(());
+        };
+        let Chunk {
+            mark,
+            total,
+            offset,
+            bytes,
+        } = chunk;
         let (received_mark, mut received) = running.receiving.remove(&from).unwrap_or_default();
         if received_mark != mark {
             received = Vec::new();
@@ -117,10 +139,13 @@ impl<E: Engine> Simulation<E> {
                 self.disk_failed(at, &error);
                 return Ok(());
             }
-            self.journal.snapshot(now, member.id, mark.index, "received");
+            self.journal
+                .snapshot(now, member.id, mark.index, "received");
             running.replica.snapshot_received(local, from, mark, total);
             self.count("snapshots received");
-            let sender = self.members[position(from)].engine().map(|engine| engine.standing().role);
+            let sender = self.members[position(from)]
+                .engine()
+                .map(|engine| engine.standing().role);
             if sender == Some(Role::Follower) {
                 self.count("snapshots received from a follower");
             }
@@ -137,33 +162,47 @@ impl<E: Engine> Simulation<E> {
         let now = self.queue.now();
         let member = &mut self.members[at];
         let local = member.local(now);
-        let Some(running) = &mut member.running else { return Ok(()) };
+        let Some(running) = &mut member.running else {
+            return Ok(());
+        };
         match running.apply.pop_front() {
-            Some(ApplyWork::Entry { entry, mut tickets }) if entry.index > running.applier.applied() => {
+            Some(ApplyWork::Entry { entry, mut tickets })
+                if entry.index > running.applier.applied() =>
+            {
                 let (mut answers, mut replies) = (Vec::new(), Vec::new());
-                let applied =
-                    running.applier.apply(&entry, |reply| match (tickets.next().flatten(), reply) {
+                let applied = running.applier.apply(&entry, |reply| {
+                    match (tickets.next().flatten(), reply) {
                         (Some(ticket), Reply::Answer(answer)) => answers.push((ticket, answer)),
                         (Some(ticket), Reply::Session(reply)) => replies.push((ticket, reply)),
                         (None, _) => {}
-                    });
+                    }
+                });
                 if let Err(Failure(cause)) = applied {
                     return self.machine_failed(at, "apply never fails", cause);
                 }
                 let digest = running.applier.machine().digest;
                 running.replica.applied(entry.index);
                 let index = entry.index.0;
-                self.journal.record(|| Event::when(now, Kind::Apply).on(member.id).about(index, index));
+                self.journal.record(|| {
+                    Event::when(now, Kind::Apply)
+                        .on(member.id)
+                        .about(index, index)
+                });
                 self.checkers.applied(&self.members, at, &entry, digest)?;
                 if !self.members[at].holds(entry.index, fingerprint(&entry)) {
                     self.count("entries applied ahead of the disk");
                 }
                 self.apply_workload(at, &entry);
                 for (op, answer) in answers {
-                    self.checkers.acknowledged(&self.members, Index(answer.0), fingerprint(&entry))?;
+                    self.checkers.acknowledged(
+                        &self.members,
+                        Index(answer.0),
+                        fingerprint(&entry),
+                    )?;
                     self.history.end(op, now, Outcome::Wrote(answer));
-                    self.journal
-                        .response(now, self.members[at].id, op, || format!("written, as entry {}", answer.0));
+                    self.journal.response(now, self.members[at].id, op, || {
+                        format!("written, as entry {}", answer.0)
+                    });
                     self.count("writes answered");
                     self.answer_workload(op);
                 }
@@ -172,10 +211,15 @@ impl<E: Engine> Simulation<E> {
                 }
             }
             Some(ApplyWork::Restore(mark)) => {
-                let snapshot =
-                    member.disk.snapshot().filter(|(newest, _)| newest.index >= mark.index).cloned();
-                let missing =
-                    || Violation { property: "snapshots are kept", what: format!("{mark:?} is gone") };
+                let snapshot = member
+                    .disk
+                    .snapshot()
+                    .filter(|(newest, _)| newest.index >= mark.index)
+                    .cloned();
+                let missing = || Violation {
+                    property: "snapshots are kept",
+                    what: format!("{mark:?} is gone"),
+                };
                 let (mark, bytes) = snapshot.ok_or_else(missing)?;
                 let (mut node_part, _) = split_snapshot(&bytes, self.workload.is_some());
                 let restored = running.applier.restore(mark.clone(), &mut node_part);
@@ -184,9 +228,14 @@ impl<E: Engine> Simulation<E> {
                 }
                 let digest = running.applier.machine().digest;
                 running.replica.applied(mark.index);
-                self.journal.snapshot(now, member.id, mark.index, "restored");
-                running.replica.version_agreed(running.applier.cluster_version());
-                running.replica.log_time_passes(local, running.applier.log_time());
+                self.journal
+                    .snapshot(now, member.id, mark.index, "restored");
+                running
+                    .replica
+                    .version_agreed(running.applier.cluster_version());
+                running
+                    .replica
+                    .log_time_passes(local, running.applier.log_time());
                 self.checkers.restored(&mark, digest)?;
                 self.restore_workload(at, &bytes);
                 self.count("snapshots restored");
@@ -205,18 +254,28 @@ impl<E: Engine> Simulation<E> {
     /// Handles a failure of the state machine. The failure is a violation, unless the cluster agreed on a later version while the node was not a
     /// member. In that case the node is upgraded and restarted.
     fn machine_failed(&mut self, at: usize, property: &'static str, what: String) -> Checked {
-        if !matches!(Incompatibility::find_in(&what), Some(Incompatibility::OldStateMachine { .. })) {
+        if !matches!(
+            Incompatibility::find_in(&what),
+            Some(Incompatibility::OldStateMachine { .. })
+        ) {
             return Err(Violation { property, what });
         }
         self.members[at].end();
         let down = Duration::from_micros(self.rngs.crash.below(1_000_000));
-        self.process_ended(at, "nodes too old for their cluster", &format!("stops: {what}"), down);
+        self.process_ended(
+            at,
+            "nodes too old for their cluster",
+            &format!("stops: {what}"),
+            down,
+        );
         Ok(())
     }
 
     fn read(&mut self, at: usize, ops: Vec<OpId>) {
         let now = self.queue.now();
-        let Some(running) = &mut self.members[at].running else { return };
+        let Some(running) = &mut self.members[at].running else {
+            return;
+        };
         let (ledger, engine) = (running.applier.machine(), running.replica.engine());
         let node = running.replica.identity().node;
         let is_sole_quorum = engine.membership().quorum_holds(|voter| voter == node);
@@ -224,7 +283,9 @@ impl<E: Engine> Simulation<E> {
         for &op in &ops {
             let value = ledger.latest.get(&(op % KEYS)).copied();
             let mark = self.history.end_read(op, now, seen, value, is_sole_quorum);
-            self.journal.response(now, node, op, || format!("read {value:?}, after {seen} commands"));
+            self.journal.response(now, node, op, || {
+                format!("read {value:?}, after {seen} commands")
+            });
             hit(&mut self.report.counts, mark);
         }
         ops.into_iter().for_each(|op| self.answer_workload(op));
@@ -235,23 +296,39 @@ impl<E: Engine> Simulation<E> {
         let now = self.queue.now();
         let member = &mut self.members[at];
         let (id, local, wall) = (member.id, member.local(now), member.wall(now));
-        let Some(running) = &mut member.running else { return Ok(()) };
-        running.replica.defer_commit_notice(self.rngs.flush.one_in(2));
+        let Some(running) = &mut member.running else {
+            return Ok(());
+        };
+        running
+            .replica
+            .defer_commit_notice(self.rngs.flush.one_in(2));
         running.replica.advance(local, wall);
         let flush = running.replica.has_news();
         if let Some(cause) = running.replica.stopped() {
-            return Err(Violation { property: "no node stops", what: format!("node {id}: {cause}") });
+            return Err(Violation {
+                property: "no node stops",
+                what: format!("node {id}: {cause}"),
+            });
         }
         let out = std::mem::take(running.replica.outputs());
         let (deadline, status) = (running.replica.deadline(), running.replica.standing());
         let before = std::mem::replace(&mut running.status, status);
-        let moved = running.replica.leader_placement().and_then(|placement| placement.last_move);
-        if let Some(moved) = moved.filter(|moved| moved.to == id && moved.generation > self.last_move) {
+        let moved = running
+            .replica
+            .leader_placement()
+            .and_then(|placement| placement.last_move);
+        if let Some(moved) =
+            moved.filter(|moved| moved.to == id && moved.generation > self.last_move)
+        {
             self.last_move = moved.generation;
             hit(&mut self.report.counts, placement::mark(moved.reason));
         }
-        let is_rejected =
-            |it: &Running<E>| it.replica.refused_stores().iter().any(|refusal| refusal.node == id);
+        let is_rejected = |it: &Running<E>| {
+            it.replica
+                .refused_stores()
+                .iter()
+                .any(|refusal| refusal.node == id)
+        };
         if member.wiped && !member.refused && is_rejected(running) {
             member.refused = true;
             hit(&mut self.report.counts, "wiped disks refused");
@@ -261,8 +338,13 @@ impl<E: Engine> Simulation<E> {
             self.count("members back out of quarantine");
         }
         self.observe_status(at, before, status);
-        self.checkers.stepped(now, &self.members, at, before, &mut self.report.checks)?;
-        let odds = if self.is_recovering() { 0 } else { self.faults.crash_in_step_one_in };
+        self.checkers
+            .stepped(now, &self.members, at, before, &mut self.report.checks)?;
+        let odds = if self.is_recovering() {
+            0
+        } else {
+            self.faults.crash_in_step_one_in
+        };
         if self.rngs.step.one_in(odds) && self.schedule.admit() {
             return self.crash_in_step(at, out);
         }
@@ -278,7 +360,8 @@ impl<E: Engine> Simulation<E> {
 
     fn observe_status(&mut self, at: usize, before: EngineStatus, after: EngineStatus) {
         let node = self.members[at].id;
-        self.journal.status_changed(self.queue.now(), node, before, after);
+        self.journal
+            .status_changed(self.queue.now(), node, before, after);
         self.committed = self.committed.max(after.commit);
         match (before.role, after.role) {
             (Role::Leader, Role::Leader) => {}
@@ -292,7 +375,8 @@ impl<E: Engine> Simulation<E> {
     fn crash_in_step(&mut self, at: usize, mut out: Outputs<OpId, OpId>) -> Checked {
         self.count("crashes in a step");
         let rng = &mut self.rngs.step;
-        out.frames.truncate(rng.below(out.frames.len() as u64 + 1) as usize);
+        out.frames
+            .truncate(rng.below(out.frames.len() as u64 + 1) as usize);
         if rng.one_in(2) {
             out.write = None;
         }
@@ -323,9 +407,9 @@ impl<E: Engine> Simulation<E> {
             let summary = self.members[at].disk.outline();
             let overwrites = |op: &Op| match op {
                 Op::TruncateFrom(from) => *from <= summary.last(),
-                Op::Put(entry) => {
-                    summary.generation_at(entry.index).is_some_and(|old| old != entry.generation)
-                }
+                Op::Put(entry) => summary
+                    .generation_at(entry.index)
+                    .is_some_and(|old| old != entry.generation),
                 _ => false,
             };
             if batch.ops().iter().any(overwrites) {
@@ -355,8 +439,12 @@ impl<E: Engine> Simulation<E> {
                     let wait = self.disk_latency();
                     self.schedule_for_node(at, wait, NodeEvent::Load(load));
                 }
-                Action::ReadChunk(read) => self.schedule_for_node(at, soon, NodeEvent::ReadChunk(read)),
-                Action::WriteChunk(write) => self.schedule_for_node(at, soon, NodeEvent::WriteChunk(write)),
+                Action::ReadChunk(read) => {
+                    self.schedule_for_node(at, soon, NodeEvent::ReadChunk(read))
+                }
+                Action::WriteChunk(write) => {
+                    self.schedule_for_node(at, soon, NodeEvent::WriteChunk(write))
+                }
                 Action::AnswerSnapshot(..) | Action::SetAddress(..) | Action::SetStore(..) => {}
             }
         }
@@ -369,7 +457,11 @@ impl<E: Engine> Simulation<E> {
             if let Some(running) = &mut self.members[at].running {
                 running.apply.push_back(work);
             }
-            let slow = if self.rngs.apply.one_in(50) { 100_000 } else { 50 };
+            let slow = if self.rngs.apply.one_in(50) {
+                100_000
+            } else {
+                50
+            };
             let wait = Duration::from_micros(self.rngs.apply.between(1, slow));
             self.schedule_for_node(at, wait, NodeEvent::Apply);
         }
@@ -380,7 +472,9 @@ impl<E: Engine> Simulation<E> {
     fn schedule_wake(&mut self, at: usize, deadline: Time) {
         let member = &mut self.members[at];
         let wake = member.global(deadline);
-        let Some(running) = &mut member.running else { return };
+        let Some(running) = &mut member.running else {
+            return;
+        };
         if wake < running.wake_at {
             running.wake_at = wake;
             let wait = wake.since(self.queue.now()).max(Duration::from_micros(1));
@@ -390,7 +484,14 @@ impl<E: Engine> Simulation<E> {
 
     fn schedule_for_node(&mut self, at: usize, wait: Duration, what: NodeEvent) {
         let (node, incarnation) = (self.members[at].id, self.members[at].incarnation);
-        self.queue.schedule_in(wait, SimEvent::Node { node, incarnation, what });
+        self.queue.schedule_in(
+            wait,
+            SimEvent::Node {
+                node,
+                incarnation,
+                what,
+            },
+        );
     }
 
     fn disk_latency(&mut self) -> Duration {

@@ -19,12 +19,21 @@ pub(super) struct Placement {
 impl Placement {
     /// Draws the kinds of placement. Placement transfers leadership, so a run without the fault kind `transfers` has none.
     pub(super) fn draw(faults: &Faults, root: &Random) -> Self {
-        let (mut random, has_transfers) = (root.stream("placement", 0), faults.transfer_every_ms > 0);
-        Self { by_rank: has_transfers && random.one_in(3), by_latency: has_transfers && random.one_in(3) }
+        let (mut random, has_transfers) =
+            (root.stream("placement", 0), faults.transfer_every_ms > 0);
+        Self {
+            by_rank: has_transfers && random.one_in(3),
+            by_latency: has_transfers && random.one_in(3),
+        }
     }
 
     /// Adds the placement options of `node` to its configuration. The members' options may contradict each other.
-    pub(super) fn configure(self, node: NodeId, mut config: NodeConfig, root: &Random) -> NodeConfig {
+    pub(super) fn configure(
+        self,
+        node: NodeId,
+        mut config: NodeConfig,
+        root: &Random,
+    ) -> NodeConfig {
         let mut random = root.stream("placement options", node.0);
         if self.by_latency && !random.one_in(10) {
             config.leader_placement = LeaderPlacement::Latency;
@@ -43,7 +52,9 @@ impl Placement {
         for &far in nodes {
             if self.by_latency && random.one_in(2) {
                 let delay = Duration::from_millis(random.between(5, 30));
-                nodes.iter().for_each(|&other| network.set_extra_delay(far, other, &(delay..=delay)));
+                nodes
+                    .iter()
+                    .for_each(|&other| network.set_extra_delay(far, other, &(delay..=delay)));
             }
         }
     }

@@ -11,9 +11,14 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn schedule_retirements(&mut self, ticket: u64, leaving: Vec<NodeId>) {
         for node in leaving {
             let rng = &mut self.rngs.retirement;
-            let wait = if rng.one_in(2) { Duration::ZERO } else { Duration::from_micros(rng.below(500_000)) };
+            let wait = if rng.one_in(2) {
+                Duration::ZERO
+            } else {
+                Duration::from_micros(rng.below(500_000))
+            };
             if rng.one_in(self.faults.retire_one_in) {
-                self.queue.schedule_in(wait, SimEvent::Retire { node, ticket });
+                self.queue
+                    .schedule_in(wait, SimEvent::Retire { node, ticket });
             }
         }
     }
@@ -22,7 +27,8 @@ impl<E: Engine> Simulation<E> {
     /// still needs the node.
     pub(super) fn retire(&mut self, node: NodeId, ticket: u64) {
         let at = position(node);
-        let is_needed = self.admin_requests.may_add_again(node, ticket) || self.is_member_again(node);
+        let is_needed =
+            self.admin_requests.may_add_again(node, ticket) || self.is_member_again(node);
         if self.is_recovering()
             || self.members[at].lost
             || is_needed

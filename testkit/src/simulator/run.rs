@@ -53,7 +53,15 @@ impl Run {
     pub fn of(plan: Plan) -> Self {
         let disks = Box::new(|_, _| Disk::default());
         let (watch, workload) = (Enabled::default(), None);
-        Self { plan, disks, watch, workload, lines_max: 0, told: Vec::new(), recorded: None }
+        Self {
+            plan,
+            disks,
+            watch,
+            workload,
+            lines_max: 0,
+            told: Vec::new(),
+            recorded: None,
+        }
     }
 
     /// Runs on real logs instead of model disks. `make` is called once for each node, with the node's id and a seed.
@@ -107,10 +115,13 @@ impl Run {
         &mut self,
         mut engine: impl FnMut(NodeId) -> E::Options,
     ) -> Result<Report, Failed> {
-        let mut simulation = Simulation::<E>::new(&self.plan, &mut self.disks, &mut engine, self.watch);
+        let mut simulation =
+            Simulation::<E>::new(&self.plan, &mut self.disks, &mut engine, self.watch);
         simulation.journal = Journal::new(self.lines_max, false);
         if let Some(recording) = self.recorded.take() {
-            simulation.journal.start_recording(recording, node::describe::<E::Message>);
+            simulation
+                .journal
+                .start_recording(recording, node::describe::<E::Message>);
         }
         match self.workload.take() {
             Some(workload) => simulation.serve(workload),
@@ -122,21 +133,32 @@ impl Run {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
             let what = text.unwrap_or_else(|| "a panic without a message".to_owned());
-            Err(Violation { property: "an assertion", what })
+            Err(Violation {
+                property: "an assertion",
+                what,
+            })
         });
         if let Err(Violation { property, what }) = &ended {
             let (now, node) = (simulation.queue.now(), simulation.current_node);
-            simulation.journal.violation(now, node, || format!("{property}: {what}"));
+            simulation
+                .journal
+                .violation(now, node, || format!("{property}: {what}"));
         }
         let mut report = std::mem::take(&mut simulation.report);
         report.simulated = simulation.queue.elapsed();
         report.network = simulation.network.counts;
-        for (what, count) in simulation.workload.iter().flat_map(|workload| workload.counts()) {
+        for (what, count) in simulation
+            .workload
+            .iter()
+            .flat_map(|workload| workload.counts())
+        {
             *report.counts.entry(what).or_default() += count;
         }
         self.told = simulation.journal.last_lines(usize::MAX).cloned().collect();
         self.recorded = simulation.journal.take_recording();
-        ended.map(|()| report.clone()).map_err(|violation| Box::new((violation, report)))
+        ended
+            .map(|()| report.clone())
+            .map_err(|violation| Box::new((violation, report)))
     }
 }
 
@@ -154,14 +176,19 @@ impl<E: Engine> Simulation<E> {
             self.step()?;
         }
         self.start_recovery()?;
-        let (requests_until, until) =
-            (self.queue.now() + RECOVERY_REQUEST_TIME, self.queue.now() + RECOVERY_TIMEOUT);
+        let (requests_until, until) = (
+            self.queue.now() + RECOVERY_REQUEST_TIME,
+            self.queue.now() + RECOVERY_TIMEOUT,
+        );
         while self.queue.now() < requests_until {
             self.step()?;
             self.check_leader()?;
         }
         let is_request = |event: &SimEvent| {
-            matches!(event, SimEvent::ClientRequest { .. } | SimEvent::SessionRequest { .. })
+            matches!(
+                event,
+                SimEvent::ClientRequest { .. } | SimEvent::SessionRequest { .. }
+            )
         };
         self.queue.retain(|event| !is_request(event));
         self.close_workload();
@@ -175,12 +202,18 @@ impl<E: Engine> Simulation<E> {
     fn step(&mut self) -> Checked {
         let Some((_, event)) = self.queue.pop() else {
             let what = "the queue is empty".to_owned();
-            return Err(Violation { property: "the event queue is never empty", what });
+            return Err(Violation {
+                property: "the event queue is never empty",
+                what,
+            });
         };
         self.report.steps += 1;
         if self.report.steps > self.plan.steps + RECOVERY_STEPS_MAX {
             let what = format!("{RECOVERY_STEPS_MAX} events since faults stopped");
-            return Err(Violation { property: "the recovery phase has no livelock", what });
+            return Err(Violation {
+                property: "the recovery phase has no livelock",
+                what,
+            });
         }
         self.report.trace = mix(self.report.trace, self.queue.now().0);
         self.current_node = match &event {
@@ -193,8 +226,19 @@ impl<E: Engine> Simulation<E> {
                 Some(until) => self.schedule_at(until, SimEvent::Frame(packet)),
                 None => self.deliver(packet)?,
             },
-            SimEvent::Node { node, incarnation, what } => match self.paused_until(node) {
-                Some(until) => self.schedule_at(until, SimEvent::Node { node, incarnation, what }),
+            SimEvent::Node {
+                node,
+                incarnation,
+                what,
+            } => match self.paused_until(node) {
+                Some(until) => self.schedule_at(
+                    until,
+                    SimEvent::Node {
+                        node,
+                        incarnation,
+                        what,
+                    },
+                ),
                 None => self.handle_node_event(node, incarnation, what)?,
             },
             SimEvent::ClientRequest { client } => self.send_request(client)?,
@@ -209,13 +253,18 @@ impl<E: Engine> Simulation<E> {
             SimEvent::Restart { node } => self.restart(node)?,
             SimEvent::Heal => {
                 self.network.heal();
-                self.journal.log(self.queue.now(), Kind::Heal, None, || "the partition heals".to_owned());
+                self.journal.log(self.queue.now(), Kind::Heal, None, || {
+                    "the partition heals".to_owned()
+                });
             }
             SimEvent::Down { node, peer } => self.peer_down(node, peer)?,
             SimEvent::Reconnect { a, b } => self.reconnect(a, b)?,
             SimEvent::Fault(fault) => self.inject(fault)?,
         }
-        self.workload.as_ref().and_then(|workload| workload.violation()).map_or(Ok(()), Err)
+        self.workload
+            .as_ref()
+            .and_then(|workload| workload.violation())
+            .map_or(Ok(()), Err)
     }
 
     /// Returns the end of the node's pause, if the node is paused.
@@ -226,26 +275,36 @@ impl<E: Engine> Simulation<E> {
 
     /// Checks that a leader is elected soon after faults stop, if the engine has leaders.
     fn check_leader(&mut self) -> Checked {
-        let Some(since) =
-            self.schedule.stopped_at().filter(|_| E::CAPABILITIES.leader && self.report.led_after.is_none())
+        let Some(since) = self
+            .schedule
+            .stopped_at()
+            .filter(|_| E::CAPABILITIES.leader && self.report.led_after.is_none())
         else {
             return Ok(());
         };
         let waited = self.queue.elapsed().saturating_sub(since);
         let leads = |member: &super::Member<E>| {
-            member.engine().is_some_and(|engine| engine.standing().role == Role::Leader)
+            member
+                .engine()
+                .is_some_and(|engine| engine.standing().role == Role::Leader)
         };
         if self.members.iter().any(leads) {
             self.report.led_after = Some(waited);
             return Ok(());
         }
-        let timeouts = self.members.iter().map(|member| member.config.election_timeout_max);
+        let timeouts = self
+            .members
+            .iter()
+            .map(|member| member.config.election_timeout_max);
         let limit = timeouts.max().unwrap_or_default() * LEADER_TIMEOUTS;
         if waited <= limit {
             return Ok(());
         }
         let property = "there is a leader within ten election timeouts once faults stop";
-        Err(Violation { property, what: format!("no leader {limit:?} later") })
+        Err(Violation {
+            property,
+            what: format!("no leader {limit:?} later"),
+        })
     }
 
     /// Returns whether the cluster has converged:
@@ -262,9 +321,11 @@ impl<E: Engine> Simulation<E> {
             decided.then_some((status.generation, status.commit, member.id))
         });
         let leading = leading.max();
-        let membership =
-            leading.and_then(|(.., node)| Some(self.members[position(node)].engine()?.membership()));
-        let Some(((_, upto, _), membership)) = leading.zip(membership) else { return false };
+        let membership = leading
+            .and_then(|(.., node)| Some(self.members[position(node)].engine()?.membership()));
+        let Some(((_, upto, _), membership)) = leading.zip(membership) else {
+            return false;
+        };
         if upto < self.committed {
             return false;
         }
@@ -273,11 +334,17 @@ impl<E: Engine> Simulation<E> {
             let known = membership.store(member.id);
             member.lost || member.wiped && known.is_some() && known != member.store()
         };
-        let takes_part = |member: &&super::Member<E>| !is_excluded(member) && membership.contains(member.id);
-        let mut states = self.members.iter().filter(takes_part).map(|member| member.state_at(upto));
+        let takes_part =
+            |member: &&super::Member<E>| !is_excluded(member) && membership.contains(member.id);
+        let mut states = self
+            .members
+            .iter()
+            .filter(takes_part)
+            .map(|member| member.state_at(upto));
         let first = states.next().flatten();
-        let answered =
-            self.history.open() == 0 && self.sessions.is_idle() && self.admin_requests.open().count() == 0;
+        let answered = self.history.open() == 0
+            && self.sessions.is_idle()
+            && self.admin_requests.open().count() == 0;
         answered && !membership.is_joint() && first.is_some() && states.all(|state| state == first)
     }
 
@@ -285,8 +352,12 @@ impl<E: Engine> Simulation<E> {
         self.current_node = None;
         let violated = |property, what| Err(Violation { property, what });
         if self.history.open() > 0 {
-            let open: Vec<_> =
-                self.history.operations().filter(|(_, it)| it.answered.is_none()).take(3).collect();
+            let open: Vec<_> = self
+                .history
+                .operations()
+                .filter(|(_, it)| it.answered.is_none())
+                .take(3)
+                .collect();
             let what = format!("{} are open: {open:?}", self.history.open());
             return violated("every request is answered", what);
         }
@@ -304,9 +375,24 @@ impl<E: Engine> Simulation<E> {
                 ))
             };
             let statuses: Vec<_> = self.members.iter().map(status).collect();
-            return violated("replicas converge once faults stop", format!("{statuses:?}"));
+            return violated(
+                "replicas converge once faults stop",
+                format!("{statuses:?}"),
+            );
         }
-        let Self { history, sessions, admin_requests, members, .. } = self;
-        self.checkers.ended(history, sessions, admin_requests, members, &mut self.report.checks)
+        let Self {
+            history,
+            sessions,
+            admin_requests,
+            members,
+            ..
+        } = self;
+        self.checkers.ended(
+            history,
+            sessions,
+            admin_requests,
+            members,
+            &mut self.report.checks,
+        )
     }
 }

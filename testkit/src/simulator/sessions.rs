@@ -15,7 +15,10 @@ impl<E: Engine> Simulation<E> {
     /// Sends a client's next request in its session, and schedules the request after it.
     pub(super) fn next_session_request(&mut self, client: u64) -> Checked {
         let wait = self.rngs.session.between(10_000, 1_000_000);
-        self.queue.schedule_in(Duration::from_micros(wait), SimEvent::SessionRequest { client });
+        self.queue.schedule_in(
+            Duration::from_micros(wait),
+            SimEvent::SessionRequest { client },
+        );
         match self.sessions.begin(client) {
             Some(ticket) => self.send_session_request(ticket),
             None => Ok(()),
@@ -25,12 +28,17 @@ impl<E: Engine> Simulation<E> {
     /// Sends or resends a request in a session, and schedules the next attempt.
     pub(super) fn send_session_request(&mut self, ticket: u64) -> Checked {
         let now = self.queue.now();
-        let Some(request) = self.sessions.requests.get(&ticket).cloned() else { return Ok(()) };
+        let Some(request) = self.sessions.requests.get(&ticket).cloned() else {
+            return Ok(());
+        };
         if request.ended || (request.answer.is_some() && !self.rngs.session.one_in(3)) {
             return Ok(());
         }
         let wait = self.rngs.session.between(1_000, 3_000_000);
-        self.schedule_at(now + Duration::from_micros(wait), SimEvent::SessionRetry { ticket });
+        self.schedule_at(
+            now + Duration::from_micros(wait),
+            SimEvent::SessionRetry { ticket },
+        );
         let at = self.next_node();
         let idle_max_ms = self.rngs.session.between(500, 60_000);
         let mut command = BytesMut::new();
@@ -41,15 +49,28 @@ impl<E: Engine> Simulation<E> {
             }
             Some(session) => {
                 let encoded = (ticket, Vec::<u8>::new()).encode(&mut command);
-                encoded.map_err(|error| Violation { property: "commands encode", what: error.0 })?;
+                encoded.map_err(|error| Violation {
+                    property: "commands encode",
+                    what: error.0,
+                })?;
                 let acknowledged = self.sessions.lowest_open(session).min(request.sequence);
-                SessionOp::Command { session, sequence: request.sequence, acknowledged }
+                SessionOp::Command {
+                    session,
+                    sequence: request.sequence,
+                    acknowledged,
+                }
             }
         };
         let member = &mut self.members[at];
         let local = member.local(now);
-        if let Some(running) = member.running.as_mut().filter(|_| now >= member.paused_until) {
-            running.replica.propose_in_session(local, op, command.freeze(), ticket);
+        if let Some(running) = member
+            .running
+            .as_mut()
+            .filter(|_| now >= member.paused_until)
+        {
+            running
+                .replica
+                .propose_in_session(local, op, command.freeze(), ticket);
             self.count("requests in sessions");
             return self.advance_replica(at);
         }
@@ -64,14 +85,23 @@ impl<E: Engine> Simulation<E> {
             status.is_some_and(|it| it.leader.is_some() || it.role == Role::Peer)
         };
         let all = 0..self.members.len();
-        let useful: Vec<usize> = all.clone().filter(|at| decides(&self.members[*at])).collect();
-        let choice = if self.is_recovering() && !useful.is_empty() { useful } else { all.collect() };
+        let useful: Vec<usize> = all
+            .clone()
+            .filter(|at| decides(&self.members[*at]))
+            .collect();
+        let choice = if self.is_recovering() && !useful.is_empty() {
+            useful
+        } else {
+            all.collect()
+        };
         choice[self.rngs.session.below(choice.len() as u64) as usize]
     }
 
     /// Records and checks the reply to a request in a session.
     pub(super) fn replied(&mut self, ticket: OpId, reply: Result<SessionAnswer, Error>) -> Checked {
-        let Some(request) = self.sessions.requests.get_mut(&ticket) else { return Ok(()) };
+        let Some(request) = self.sessions.requests.get_mut(&ticket) else {
+            return Ok(());
+        };
         let client = request.client;
         match reply {
             Ok(SessionAnswer::Opened(session)) if request.answer.is_none() => {

@@ -31,7 +31,10 @@ pub fn shrink(
     let with_steps = |plan: &Plan, steps| Plan { steps, ..*plan };
     shrinker.minimize(|plan| plan.steps, with_steps);
     for nodes in [1, 3].into_iter().filter(|nodes| *nodes < plan.nodes()) {
-        if shrinker.attempt(Plan { nodes: Some(nodes), ..shrinker.plan }) {
+        if shrinker.attempt(Plan {
+            nodes: Some(nodes),
+            ..shrinker.plan
+        }) {
             break;
         }
     }
@@ -39,15 +42,29 @@ pub fn shrink(
     for kind in KINDS {
         let faults = shrinker.plan.faults().without(kind);
         if faults != shrinker.plan.faults()
-            && shrinker.attempt(Plan { faults: Some(faults), ..shrinker.plan })
+            && shrinker.attempt(Plan {
+                faults: Some(faults),
+                ..shrinker.plan
+            })
         {
             without.push(kind);
         }
     }
-    let with_skip = |plan: &Plan, skip| Plan { faults: Some(Faults { skip, ..plan.faults() }), ..*plan };
+    let with_skip = |plan: &Plan, skip| Plan {
+        faults: Some(Faults {
+            skip,
+            ..plan.faults()
+        }),
+        ..*plan
+    };
     shrinker.skip_faults(|plan| plan.faults().skip, with_skip);
     shrinker.minimize(|plan| plan.steps, with_steps);
-    Shrunk { plan: shrinker.plan, violation: shrinker.failure, runs: shrinker.runs, without }
+    Shrunk {
+        plan: shrinker.plan,
+        violation: shrinker.failure,
+        runs: shrinker.runs,
+        without,
+    }
 }
 
 #[cfg(test)]
@@ -55,12 +72,20 @@ mod tests {
     use super::*;
 
     fn violation() -> Violation {
-        Violation { property: "it holds", what: String::new() }
+        Violation {
+            property: "it holds",
+            what: String::new(),
+        }
     }
 
     #[test]
     fn shrink_failing_plan_keeps_only_needed_faults() {
-        let plan = Plan { seed: 11, steps: 5000, nodes: Some(5), faults: None };
+        let plan = Plan {
+            seed: 11,
+            steps: 5000,
+            nodes: Some(5),
+            faults: None,
+        };
         let needs = |plan: Plan| {
             let faults = plan.faults();
             let fails = plan.steps >= 700
@@ -70,7 +95,11 @@ mod tests {
             fails.then(violation)
         };
         let shrunk = shrink(plan, violation(), 500, needs);
-        assert!((700..760).contains(&shrunk.plan.steps), "{}", shrunk.plan.steps);
+        assert!(
+            (700..760).contains(&shrunk.plan.steps),
+            "{}",
+            shrunk.plan.steps
+        );
         assert_eq!(shrunk.plan.nodes, Some(3));
         let faults = shrunk.plan.faults();
         assert_eq!((faults.crash_every_ms, faults.network.loss_one_in), (0, 0));
@@ -79,8 +108,18 @@ mod tests {
 
     #[test]
     fn shrink_other_violation_is_not_accepted() {
-        let plan = Plan { seed: 11, steps: 100, nodes: Some(3), faults: None };
-        let other = |_| Some(Violation { property: "something else", what: String::new() });
+        let plan = Plan {
+            seed: 11,
+            steps: 100,
+            nodes: Some(3),
+            faults: None,
+        };
+        let other = |_| {
+            Some(Violation {
+                property: "something else",
+                what: String::new(),
+            })
+        };
         assert_eq!(shrink(plan, violation(), 50, other).plan, plan);
     }
 }

@@ -93,8 +93,13 @@ impl Turn<'_> {
     }
 
     fn send_request(&mut self, node: NodeId, kind: Kind, request: Request) -> u64 {
-        assert!(self.nodes.iter().any(|it| it.id == node), "node {node} takes no requests now");
-        let op = self.history.begin((node, self.incarnations[position(node)]), self.now, kind);
+        assert!(
+            self.nodes.iter().any(|it| it.id == node),
+            "node {node} takes no requests now"
+        );
+        let op = self
+            .history
+            .begin((node, self.incarnations[position(node)]), self.now, kind);
         self.requests.push((node, op, request));
         op
     }
@@ -104,41 +109,72 @@ impl<E: Engine> Simulation<E> {
     /// Installs a workload. Its clients replace the simulator's clients, except those with sessions.
     pub(super) fn serve(&mut self, workload: Box<dyn Workload>) {
         self.workload = Some(workload);
-        self.queue.retain(|event| !matches!(event, SimEvent::ClientRequest { .. }));
+        self.queue
+            .retain(|event| !matches!(event, SimEvent::ClientRequest { .. }));
         self.schedule_at(Time::ZERO, SimEvent::Turn { is_closing: false });
     }
 
     pub(super) fn turn(&mut self, is_closing: bool) -> Checked {
         let now = self.queue.now();
-        let Some(workload) = &mut self.workload else { return Ok(()) };
-        let nodes = self.members.iter().filter(|member| now >= member.paused_until).filter_map(|member| {
-            let leader = member.engine()?.standing().leader;
-            Some(RunningNode { id: member.id, clock: member.local(now), leader })
-        });
-        let incarnations = self.members.iter().map(|member| member.incarnation).collect();
+        let Some(workload) = &mut self.workload else {
+            return Ok(());
+        };
+        let nodes = self
+            .members
+            .iter()
+            .filter(|member| now >= member.paused_until)
+            .filter_map(|member| {
+                let leader = member.engine()?.standing().leader;
+                Some(RunningNode {
+                    id: member.id,
+                    clock: member.local(now),
+                    leader,
+                })
+            });
+        let incarnations = self
+            .members
+            .iter()
+            .map(|member| member.incarnation)
+            .collect();
         let (nodes, history) = (nodes.collect(), &mut self.history);
-        let mut turn = Turn { now, nodes, is_closing, history, incarnations, requests: Vec::new() };
+        let mut turn = Turn {
+            now,
+            nodes,
+            is_closing,
+            history,
+            incarnations,
+            requests: Vec::new(),
+        };
         let wait = workload.turn(&mut turn);
         let requests = turn.requests;
         self.schedule_at(now + wait, SimEvent::Turn { is_closing });
         // A node may crash in its step, so each node gets all of its requests before any step.
-        let receivers: BTreeSet<usize> = requests.iter().map(|(node, ..)| position(*node)).collect();
+        let receivers: BTreeSet<usize> =
+            requests.iter().map(|(node, ..)| position(*node)).collect();
         for (node, op, request) in requests {
-            self.journal.line(now, || format!("request {op} is asked of node {node}"));
+            self.journal
+                .line(now, || format!("request {op} is asked of node {node}"));
             let member = &mut self.members[position(node)];
             let local = member.local(now);
-            let Some(running) = &mut member.running else { continue };
+            let Some(running) = &mut member.running else {
+                continue;
+            };
             match request {
                 Request::Read(level) => running.replica.read_at(local, level, op),
                 Request::Propose(padding) => {
                     let mut command = BytesMut::new();
                     let encoded = (op, padding).encode(&mut command);
-                    encoded.map_err(|error| Violation { property: "commands encode", what: error.0 })?;
+                    encoded.map_err(|error| Violation {
+                        property: "commands encode",
+                        what: error.0,
+                    })?;
                     running.replica.propose(local, command.freeze(), op);
                 }
             }
         }
-        receivers.into_iter().try_for_each(|at| self.advance_replica(at))
+        receivers
+            .into_iter()
+            .try_for_each(|at| self.advance_replica(at))
     }
 
     /// Sets [`Turn::is_closing`] for all further polls.
@@ -152,7 +188,9 @@ impl<E: Engine> Simulation<E> {
 
     /// Notifies the workload that a node has started, and restores the snapshot on the node's disk.
     pub(super) fn start_workload(&mut self, at: usize) {
-        let Some(workload) = &mut self.workload else { return };
+        let Some(workload) = &mut self.workload else {
+            return;
+        };
         workload.start(self.members[at].id);
         if let Some((_, bytes)) = self.members[at].disk.snapshot().cloned() {
             self.restore_workload(at, &bytes);
@@ -162,17 +200,25 @@ impl<E: Engine> Simulation<E> {
     /// Passes the commands of an applied entry to the workload.
     pub(super) fn apply_workload(&mut self, at: usize, entry: &Entry) {
         let member = &self.members[at];
-        let (Some(workload), Some(running)) = (&mut self.workload, &member.running) else { return };
+        let (Some(workload), Some(running)) = (&mut self.workload, &member.running) else {
+            return;
+        };
         if entry.kind != EntryKind::Commands {
             return;
         }
         let (index, time) = (entry.index, running.applier.log_time());
-        let commands = entry.commands().filter_map(|bytes| <(OpId, Vec<u8>)>::decode(bytes.ok()?).ok());
+        let commands = entry
+            .commands()
+            .filter_map(|bytes| <(OpId, Vec<u8>)>::decode(bytes.ok()?).ok());
         for (offset, (op, command)) in (0..).zip(commands) {
             workload.apply(
                 self.queue.now(),
                 member.id,
-                ApplyContext { index, offset, time },
+                ApplyContext {
+                    index,
+                    offset,
+                    time,
+                },
                 op,
                 command.into(),
             );
@@ -187,12 +233,28 @@ impl<E: Engine> Simulation<E> {
 
     /// Takes a node's snapshot. With a workload, the layout is: the node's part, the workload's part, the length of the node's part.
     pub(super) fn snapshot(&mut self, at: usize) -> Result<(SnapshotMark, Bytes), Violation> {
-        let running = self.members[at].running.as_ref().expect("only a node that runs takes a snapshot");
-        let (mark, node_part) =
-            running.snapshot().map_err(|what| Violation { property: "snapshots are taken", what })?;
-        let Some(workload) = &mut self.workload else { return Ok((mark, node_part)) };
+        let running = self.members[at]
+            .running
+            .as_ref()
+            .expect("only a node that runs takes a snapshot");
+        let (mark, node_part) = running.snapshot().map_err(|what| Violation {
+            property: "snapshots are taken",
+            what,
+        })?;
+        let Some(workload) = &mut self.workload else {
+            return Ok((mark, node_part));
+        };
         let length = (node_part.len() as u64).to_le_bytes();
-        Ok((mark, [&node_part[..], &workload.snapshot(self.members[at].id), &length].concat().into()))
+        Ok((
+            mark,
+            [
+                &node_part[..],
+                &workload.snapshot(self.members[at].id),
+                &length,
+            ]
+            .concat()
+            .into(),
+        ))
     }
 
     pub(super) fn restore_workload(&mut self, at: usize, snapshot: &[u8]) {

@@ -53,8 +53,15 @@ impl<E: Engine> Workbench<E> {
         if bounds.repeats {
             choices.extend((0..in_flight).map(Choice::Repeat));
         }
-        for (node, member) in self.cluster.members.iter().map(|(id, member)| (NodeId(*id), member)) {
-            let Some(engine) = &member.engine else { continue };
+        for (node, member) in self
+            .cluster
+            .members
+            .iter()
+            .map(|(id, member)| (NodeId(*id), member))
+        {
+            let Some(engine) = &member.engine else {
+                continue;
+            };
             let status = engine.standing();
             if member.disk.writes_pending() > 0 {
                 choices.push(Choice::Write(node));
@@ -63,7 +70,9 @@ impl<E: Engine> Workbench<E> {
                 choices.push(Choice::Crash(node));
             }
             let leads = status.role == Role::Leader || !E::CAPABILITIES.leader;
-            if bounds.timeouts.contains(&node) && (leads || status.generation.round < bounds.rounds_max) {
+            if bounds.timeouts.contains(&node)
+                && (leads || status.generation.round < bounds.rounds_max)
+            {
                 choices.push(Choice::Timeout(node));
             }
             if leads && self.proposals < bounds.proposals_max {
@@ -112,7 +121,11 @@ impl<E: Engine> Workbench<E> {
         if self.sync_at_once {
             self.cluster.complete_all_writes();
         }
-        let stuck = self.cluster.members.values().find_map(|member| member.fatal.as_ref());
+        let stuck = self
+            .cluster
+            .members
+            .values()
+            .find_map(|member| member.fatal.as_ref());
         assert!(stuck.is_none(), "a node is stuck: {stuck:?}");
         true
     }
@@ -132,8 +145,12 @@ impl<E: Engine> Workbench<E> {
     pub fn chance(&self, random: &mut Random, bounds: &Bounds) -> Option<Choice> {
         let choices = self.choices(bounds);
         // Crashes, timeouts and duplicates must be rare, or the cluster would never make progress.
-        let rare =
-            |choice: &&Choice| matches!(choice, Choice::Crash(_) | Choice::Timeout(_) | Choice::Repeat(_));
+        let rare = |choice: &&Choice| {
+            matches!(
+                choice,
+                Choice::Crash(_) | Choice::Timeout(_) | Choice::Repeat(_)
+            )
+        };
         let common: Vec<&Choice> = choices.iter().filter(|choice| !rare(choice)).collect();
         let choice = if common.is_empty() || random.one_in(8) {
             random.pick(&choices)
@@ -148,7 +165,11 @@ impl<E: Engine> Workbench<E> {
 
     fn time_out(&mut self, node: NodeId) -> bool {
         self.cluster.pass_early_election(node.0);
-        let deadline = self.member(node).engine.as_ref().map_or(Time::MAX, Engine::deadline);
+        let deadline = self
+            .member(node)
+            .engine
+            .as_ref()
+            .map_or(Time::MAX, Engine::deadline);
         if deadline == Time::MAX {
             return false;
         }

@@ -18,11 +18,16 @@ impl<E: Engine> Workbench<E> {
                 generation: generation(1),
                 membership: self.cluster.founders.clone(),
             };
-            ops.push(Op::Compact { upto: snapshot, generation: mark.generation });
+            ops.push(Op::Compact {
+                upto: snapshot,
+                generation: mark.generation,
+            });
             ops.insert(1, Op::SnapshotMark(mark));
         }
         let entries = rounds.iter().zip(snapshot.0 + 1..);
-        ops.extend(entries.map(|(round, index)| Op::Put(Entry::noop(generation(*round), Index(index)))));
+        ops.extend(
+            entries.map(|(round, index)| Op::Put(Entry::noop(generation(*round), Index(index)))),
+        );
         let mut disk = Image::default();
         disk.write(ops.into_iter().collect());
         self.restart_on(node, disk);

@@ -43,7 +43,13 @@ impl<E: Engine> Workbench<E> {
         cluster.founders = Membership::of_voters((1..=count).map(NodeId)).unwrap_or_default();
         cluster.limits = limits;
         (1..=count).for_each(|id| cluster.add(id, Image::default()));
-        Self { cluster, sync_at_once: false, proposals: 0, reads: 0, crashes: 0 }
+        Self {
+            cluster,
+            sync_at_once: false,
+            proposals: 0,
+            reads: 0,
+            crashes: 0,
+        }
     }
 
     /// Returns the ids of all members.
@@ -106,19 +112,31 @@ impl<E: Engine> Workbench<E> {
     /// Returns a new entry of `node` with a single command.
     fn entry(&mut self, node: NodeId, command: &[u8]) -> Entry {
         self.proposals += 1;
-        let proposal =
-            ProposalId { node, incarnation: consensus_api::Incarnation(1), sequence: self.proposals };
+        let proposal = ProposalId {
+            node,
+            incarnation: consensus_api::Incarnation(1),
+            sequence: self.proposals,
+        };
         let mut body = bytes::BytesMut::new();
         let pushed = Commands::push(&mut body, command);
         assert!(pushed.is_ok(), "a command of a script is short");
-        Entry::new(EntryKind::Commands, 1, proposal, LogTime::ZERO, body.freeze())
+        Entry::new(
+            EntryKind::Commands,
+            1,
+            proposal,
+            LogTime::ZERO,
+            body.freeze(),
+        )
     }
 
     /// Returns a hash of the state that determines the possible futures. Times and random numbers are excluded.
     pub fn fingerprint(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
         (self.proposals, self.reads, self.crashes).hash(&mut hasher);
-        self.cluster.members.values().for_each(|member| hash_member(member, &mut hasher));
+        self.cluster
+            .members
+            .values()
+            .for_each(|member| hash_member(member, &mut hasher));
         // The packets form a set: the order in which they were sent does not matter.
         let mut packets: Vec<u64> = self.packets().iter().map(fingerprint_of).collect();
         packets.sort_unstable();
@@ -133,26 +151,51 @@ impl<E: Engine> Workbench<E> {
 fn fingerprint_of<M: Hash>(packet: &Packet<M>) -> u64 {
     let mut hasher = DefaultHasher::new();
     (packet.from, packet.to, &packet.message).hash(&mut hasher);
-    packet.entries.iter().for_each(|entry| hash_entry(entry, &mut hasher));
+    packet
+        .entries
+        .iter()
+        .for_each(|entry| hash_entry(entry, &mut hasher));
     hasher.finish()
 }
 
 fn hash_entry(entry: &Entry, hasher: &mut DefaultHasher) {
-    (entry.index, entry.generation, entry.checksum, entry.proposal.sequence).hash(hasher);
+    (
+        entry.index,
+        entry.generation,
+        entry.checksum,
+        entry.proposal.sequence,
+    )
+        .hash(hasher);
 }
 
 /// Hashes a member's state, except for times and past responses.
 fn hash_member<E: Engine>(member: &EngineMember<E>, hasher: &mut DefaultHasher) {
     let (disk, durable) = (&member.disk, member.disk.durable_seq.0);
-    (&member.engine, disk.durable().outline(), disk.view().outline(), member.applied).hash(hasher);
-    disk.view().entries().values().for_each(|entry| hash_entry(entry, hasher));
+    (
+        &member.engine,
+        disk.durable().outline(),
+        disk.view().outline(),
+        member.applied,
+    )
+        .hash(hasher);
+    disk.view()
+        .entries()
+        .values()
+        .for_each(|entry| hash_entry(entry, hasher));
     disk.writes_pending().hash(hasher);
     for (seq, to, message) in &member.waiting_for_sync {
         (seq.0 - durable.min(seq.0), to, message).hash(hasher);
     }
-    (member.snapshots_needed.iter().collect::<BTreeSet<_>>(), &member.fatal).hash(hasher);
+    (
+        member.snapshots_needed.iter().collect::<BTreeSet<_>>(),
+        &member.fatal,
+    )
+        .hash(hasher);
 }
 
 /// The default flow control limits.
-pub(crate) const LIMITS: FlowLimits =
-    FlowLimits { inflight_frames_max: 4, inflight_bytes_max: 1 << 20, frame_bytes_max: 1 << 16 };
+pub(crate) const LIMITS: FlowLimits = FlowLimits {
+    inflight_frames_max: 4,
+    inflight_bytes_max: 1 << 20,
+    frame_bytes_max: 1 << 16,
+};

@@ -36,9 +36,16 @@ pub struct Found {
 /// Explores all states that are reachable from `start`, breadth first.
 pub fn search<E: Engine>(start: &Workbench<E>, search: &Search) -> Found {
     // For each state, its predecessor and the choice that led from there.
-    let mut reached: HashMap<u64, Option<(u64, Choice)>> = HashMap::from([(start.fingerprint(), None)]);
+    let mut reached: HashMap<u64, Option<(u64, Choice)>> =
+        HashMap::from([(start.fingerprint(), None)]);
     let mut level = vec![(start.fingerprint(), start.clone())];
-    let mut found = Found { states: 1, depth: 0, exhausted: false, checks: 0, violation: None };
+    let mut found = Found {
+        states: 1,
+        depth: 0,
+        exhausted: false,
+        checks: 0,
+        violation: None,
+    };
     while !level.is_empty() && found.depth < search.depth_max {
         let mut next = Vec::new();
         for (from, state) in level {

@@ -19,9 +19,14 @@ fn secret(permission: Permission) -> Secret {
 async fn listener_with_secrets(cluster: &Served, id: u64) -> ClientListener {
     let access = [Permission::Read, Permission::Write, Permission::Administer]
         .into_iter()
-        .fold(ClientAccess::default(), |access, permission| access.secret(permission, secret(permission)));
+        .fold(ClientAccess::default(), |access, permission| {
+            access.secret(permission, secret(permission))
+        });
     let config = ClientListenerConfig::default();
-    config.open_with_access("127.0.0.1:0", cluster.node(id).clone(), access).await.unwrap()
+    config
+        .open_with_access("127.0.0.1:0", cluster.node(id).clone(), access)
+        .await
+        .unwrap()
 }
 
 fn config() -> ClientConfig {
@@ -33,7 +38,10 @@ pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>()
     let listener = listener_with_secrets(&cluster, 1).await;
     let member = || [(1_u64, listener.local_addr().to_string())];
     let client = |permission| -> Client<Counter> {
-        Client::with_config(Remote::members_with_secret("counters", member(), secret(permission)), config())
+        Client::with_config(
+            Remote::members_with_secret("counters", member(), secret(permission)),
+            config(),
+        )
     };
     for permission in [Permission::Write, Permission::Administer] {
         client(permission).execute(&1).await.unwrap();
@@ -41,12 +49,20 @@ pub(crate) async fn client_with_secret_is_limited_to_its_permission<E: Engine>()
     let reader = client(Permission::Read);
     assert_eq!(reader.query(&()).await, Ok(2));
     let refused = reader.execute(&1).await.unwrap_err();
-    assert!(refused.to_string().contains("may read, not write"), "{refused}");
+    assert!(
+        refused.to_string().contains("may read, not write"),
+        "{refused}"
+    );
 
-    let unauthenticated: Client<Counter> =
-        Client::with_config(Remote::members("counters", member()), config().deadline(Duration::from_secs(1)));
+    let unauthenticated: Client<Counter> = Client::with_config(
+        Remote::members("counters", member()),
+        config().deadline(Duration::from_secs(1)),
+    );
     let refused = unauthenticated.query(&()).await.unwrap_err();
-    assert!(refused.is_unreachable() && refused.to_string().contains("asks for a secret"), "{refused}");
+    assert!(
+        refused.is_unreachable() && refused.to_string().contains("asks for a secret"),
+        "{refused}"
+    );
 }
 
 pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine>() {
@@ -54,35 +70,67 @@ pub(crate) async fn admin_client_changes_membership_through_any_member<E: Engine
     let [_, follower] = cluster.members.roles().await;
     cluster.start_member(4).await;
     let listener = listener_with_secrets(&cluster, follower).await;
-    let admin =
-        |permission| AdminClient::remote("", [listener.local_addr().to_string()], Some(secret(permission)));
+    let admin = |permission| {
+        AdminClient::remote(
+            "",
+            [listener.local_addr().to_string()],
+            Some(secret(permission)),
+        )
+    };
     let operator = admin(Permission::Administer);
     operator.add_learner(4, "").await.unwrap();
     operator.promote(4).await.unwrap();
     operator.remove(follower).await.unwrap();
     let members = operator.members().await;
     // The contacted member was removed, and reports that.
-    assert!(matches!(members, Err(Error::NoLeader { removed: Some(_), .. })), "{members:?}");
+    assert!(
+        matches!(
+            members,
+            Err(Error::NoLeader {
+                removed: Some(_),
+                ..
+            })
+        ),
+        "{members:?}"
+    );
     let left = cluster.node(4).members().await.unwrap();
-    assert!(left.is_voter(NodeId(4)) && !left.contains(NodeId(follower)), "{left:?}");
+    assert!(
+        left.is_voter(NodeId(4)) && !left.contains(NodeId(follower)),
+        "{left:?}"
+    );
 
     // The admin client fails over from the removed member to the next address.
     let next = cluster.node(4).clone();
     let access = ClientAccess::default().anonymous(Permission::Administer);
-    let next = ClientListenerConfig::default().open_with_access("127.0.0.1:0", next, access).await.unwrap();
+    let next = ClientListenerConfig::default()
+        .open_with_access("127.0.0.1:0", next, access)
+        .await
+        .unwrap();
     let both = [listener.local_addr(), next.local_addr()].map(|address| address.to_string());
     let operator = AdminClient::remote("counters", [&both[1]], None);
     operator.transfer_leadership(Some(NodeId(4))).await.unwrap();
-    assert_eq!(operator.statuses().await[0].1.as_ref().unwrap().role, Role::Leader);
+    assert_eq!(
+        operator.statuses().await[0].1.as_ref().unwrap().role,
+        Role::Leader
+    );
     let operator = AdminClient::remote("counters", &both, Some(secret(Permission::Administer)));
     let refused = operator.members().await.unwrap_err();
-    assert!(refused.to_string().contains("secret"), "the second listener accepts no secret: {refused}");
+    assert!(
+        refused.to_string().contains("secret"),
+        "the second listener accepts no secret: {refused}"
+    );
 
     // By default no client may administer.
     let unauthenticated = AdminClient::remote("counters", [cluster.address(4).to_string()], None);
     let refused = unauthenticated.remove(4).await.unwrap_err();
-    assert!(refused.to_string().contains("may write, not administer"), "{refused}");
+    assert!(
+        refused.to_string().contains("may write, not administer"),
+        "{refused}"
+    );
     let refused = admin(Permission::Write).remove(4).await.unwrap_err();
-    assert!(refused.to_string().contains("may write, not administer"), "{refused}");
+    assert!(
+        refused.to_string().contains("may write, not administer"),
+        "{refused}"
+    );
     assert!(cluster.node(4).members().await.unwrap().contains(NodeId(4)));
 }

@@ -6,7 +6,8 @@ use quorate::client::{ClientAccess, Permission};
 use quorate::config::ClientListenerConfig;
 use quorate::engine::Engine;
 use quorate::{
-    ApplyContext, ClientListener, FileLog, Node, NodeId, Queryable, StateMachine, snapshot_with_serde,
+    ApplyContext, ClientListener, FileLog, Node, NodeId, Queryable, StateMachine,
+    snapshot_with_serde,
 };
 use serde::{Deserialize, Serialize};
 use tests::{ClusterSetup, lone_node};
@@ -24,7 +25,8 @@ impl StateMachine for Text {
 
     fn apply(&mut self, at: ApplyContext, letters: u64) -> u64 {
         let letter = char::from(b'a' + (at.index.0 % 26) as u8);
-        self.0.push_str(&letter.to_string().repeat(letters as usize));
+        self.0
+            .push_str(&letter.to_string().repeat(letters as usize));
         self.0.len() as u64
     }
 
@@ -54,9 +56,12 @@ fn admin(address: impl ToString) -> AdminClient {
 
 /// Starts 3 members with a large state, and a client listener on the first member.
 async fn cluster<E: Engine>() -> ([Node<Text>; 3], ClientListener) {
-    let nodes = ClusterSetup::<E>::new("texts", 1..=3).start(Text::default).into_nodes();
+    let nodes = ClusterSetup::<E>::new("texts", 1..=3)
+        .start(Text::default)
+        .into_nodes();
     nodes[0].propose(LETTERS).await.unwrap();
-    let listener = ClientListenerConfig::default().open_with_access(ANY, nodes[0].clone(), operators());
+    let listener =
+        ClientListenerConfig::default().open_with_access(ANY, nodes[0].clone(), operators());
     (nodes, listener.await.unwrap())
 }
 
@@ -79,14 +84,22 @@ pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
     let (info, backup) = join!(backing_up, others);
     let info = info.unwrap();
     assert_eq!((info.cluster.as_str(), &*info.engine), ("texts", E::NAME.0));
-    assert!(expected_bytes == info.state_bytes && expected_bytes > LETTERS, "{expected_bytes}");
+    assert!(
+        expected_bytes == info.state_bytes && expected_bytes > LETTERS,
+        "{expected_bytes}"
+    );
     assert_eq!(BackupInfo::read(&*backup).await.unwrap(), info);
     let refused = operator.restore(&*backup).await.unwrap_err().to_string();
     assert!(refused.contains("this node runs already"), "{refused}");
 
     let directory = tempfile::tempdir().unwrap();
-    let new = NewCluster { name: "texts-2".to_owned(), members: vec![NodeId(1)] };
-    let waiting = RestoreListener::open(ANY, &new.name, operators()).await.unwrap();
+    let new = NewCluster {
+        name: "texts-2".to_owned(),
+        members: vec![NodeId(1)],
+    };
+    let waiting = RestoreListener::open(ANY, &new.name, operators())
+        .await
+        .unwrap();
     let address = waiting.local_addr();
     let operator = admin(address);
     let restoring = waiting.restore(async |backup| {
@@ -95,7 +108,10 @@ pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
     });
     let sending = async {
         let refused = operator.members().await.unwrap_err().to_string();
-        assert!(refused.contains("waits for a backup to restore"), "{refused}");
+        assert!(
+            refused.contains("waits for a backup to restore"),
+            "{refused}"
+        );
         for (sent, words) in [
             (&backup[..backup.len() / 2], "is cut off after"),
             (&[&backup[..], b"x"].concat(), "something else follows"),
@@ -107,7 +123,9 @@ pub(crate) async fn slow_backup_blocks_no_request_and_restores<E: Engine>() {
         operator.restore(&*backup).await.unwrap();
     };
     let (restored, ()) = join!(restoring, sending);
-    TcpListener::bind(address).await.expect("the node may listen there at once");
+    TcpListener::bind(address)
+        .await
+        .expect("the node may listen there at once");
     assert_eq!(restored.0.len() as u64, LETTERS);
     let node = lone_node("texts-2", restored).storage(FileLog::open(directory.path()).unwrap());
     let node = node.engine::<E>().start().unwrap();
@@ -133,15 +151,33 @@ pub(crate) async fn backup_over_broken_connection_fails<E: Engine>() {
     let operator = admin(address);
     let (broken, ()) = join!(operator.backup(&mut file), relaying);
     let broken = broken.unwrap_err().to_string();
-    assert!(broken.contains("broke after") && broken.contains("back up again"), "{broken}");
-    assert!(BackupInfo::read(&*file).await.unwrap_err().to_string().contains("is cut off after"));
+    assert!(
+        broken.contains("broke after") && broken.contains("back up again"),
+        "{broken}"
+    );
+    assert!(
+        BackupInfo::read(&*file)
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("is cut off after")
+    );
 
     // Backup and restore require the permission `Administer`.
     let access = ClientAccess::default().anonymous(Permission::Write);
-    let open = ClientListenerConfig::default().open_with_access(ANY, nodes[1].clone(), access.clone());
-    let refused = admin(open.await.unwrap().local_addr()).backup(&mut file).await.unwrap_err().to_string();
+    let open =
+        ClientListenerConfig::default().open_with_access(ANY, nodes[1].clone(), access.clone());
+    let refused = admin(open.await.unwrap().local_addr())
+        .backup(&mut file)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("may write, not administer"), "{refused}");
     let waiting = RestoreListener::open(ANY, "texts-2", access).await.unwrap();
-    let refused = admin(waiting.local_addr()).restore(&b""[..]).await.unwrap_err().to_string();
+    let refused = admin(waiting.local_addr())
+        .restore(&b""[..])
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("may write, not administer"), "{refused}");
 }

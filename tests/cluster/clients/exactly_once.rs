@@ -19,7 +19,9 @@ use super::served::{Counter, LONG, Served};
 
 /// Returns the duration of the fault test: `QUORATE_CLIENT_SECONDS`, or 15 s, which is enough for several faults.
 pub(crate) fn duration() -> Duration {
-    let configured = std::env::var("QUORATE_CLIENT_SECONDS").ok().and_then(|text| text.parse().ok());
+    let configured = std::env::var("QUORATE_CLIENT_SECONDS")
+        .ok()
+        .and_then(|text| text.parse().ok());
     Duration::from_secs(configured.unwrap_or(15))
 }
 
@@ -43,15 +45,20 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
     let clients = [(); 3].map(|()| cluster.client(no_deadline()));
     // Each client has 4 commands in flight.
     let workers = clients.iter().flat_map(|client| [client; 4]);
-    let workers: Vec<_> =
-        workers.map(|client| tokio::spawn(increment(client.clone(), end.clone()))).collect();
+    let workers: Vec<_> = workers
+        .map(|client| tokio::spawn(increment(client.clone(), end.clone())))
+        .collect();
 
     // The sequence of faults differs between runs.
     let mut random = Random::new(u64::from(std::process::id()));
     let (begun, mut faults) = (Instant::now(), 0_u32);
     while begun.elapsed() < duration() {
         let leader = cluster.node(1).status().leader.map_or(1, |leader| leader.0);
-        let victim = if random.below(2) == 0 { leader } else { random.below(3) + 1 };
+        let victim = if random.below(2) == 0 {
+            leader
+        } else {
+            random.below(3) + 1
+        };
         let fault_duration = Duration::from_millis(300 + random.below(2500));
         match random.below(3) {
             0 => cluster.members.network.isolate(victim),
@@ -76,9 +83,20 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
         acknowledged += values.len() as u64;
         seen.extend(values);
     }
-    println!("{acknowledged} increments through {faults} faults in {:?}", begun.elapsed());
-    assert_eq!(clients[0].query(&()).await, Ok(acknowledged), "the counter has the value that was answered");
-    assert_eq!(seen, (1..=acknowledged).collect(), "each increment had an answer of its own");
+    println!(
+        "{acknowledged} increments through {faults} faults in {:?}",
+        begun.elapsed()
+    );
+    assert_eq!(
+        clients[0].query(&()).await,
+        Ok(acknowledged),
+        "the counter has the value that was answered"
+    );
+    assert_eq!(
+        seen,
+        (1..=acknowledged).collect(),
+        "each increment had an answer of its own"
+    );
     assert!(
         acknowledged > 100 && faults > 3,
         "{acknowledged} increments through {faults} faults show nothing"
@@ -88,16 +106,26 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
 pub(crate) async fn client_reads_own_writes_on_every_member<E: Engine>() {
     let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
     let remote = cluster.client(no_deadline());
-    let in_process =
-        Client::with_config(InProcess::members((1..=3).map(|id| cluster.node(id).clone())), no_deadline());
+    let in_process = Client::with_config(
+        InProcess::members((1..=3).map(|id| cluster.node(id).clone())),
+        no_deadline(),
+    );
     for round in 1..=30_u64 {
-        let (writer, reader) = if round % 2 == 0 { (&remote, &in_process) } else { (&in_process, &remote) };
+        let (writer, reader) = if round % 2 == 0 {
+            (&remote, &in_process)
+        } else {
+            (&in_process, &remote)
+        };
         assert_eq!(writer.execute(&1).await.unwrap().0, round);
         assert!(writer.query_at(writer.own_writes(), &()).await.unwrap() >= round);
         assert_eq!(reader.query(&()).await, Ok(round));
     }
     remote.close().await.unwrap();
-    assert_eq!(remote.execute(&1).await.unwrap().0, 31, "a closed client opens another session");
+    assert_eq!(
+        remote.execute(&1).await.unwrap().0,
+        31,
+        "a closed client opens another session"
+    );
 }
 
 pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine>() {
@@ -124,22 +152,35 @@ pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine
 /// At the end, none of the client's original members remains.
 pub(crate) async fn client_continues_while_all_members_are_replaced<E: Engine>() {
     let mut cluster = Served::start::<E>(ClientListenerConfig::default()).await;
-    let (client, end) = (cluster.client(ClientConfig::default()), Arc::new(AtomicBool::new(false)));
+    let (client, end) = (
+        cluster.client(ClientConfig::default()),
+        Arc::new(AtomicBool::new(false)),
+    );
     let worker = tokio::spawn(increment(client.clone(), end.clone()));
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
         cluster.start_member(new).await;
         let wanted = Membership::of_voters((old + 1..=new).map(NodeId)).unwrap();
         // If the leader is lost meanwhile, the outcome is unknown; repeating the request is harmless.
-        while let Err(error) = cluster.node(new - 1).change_membership(wanted.clone()).await {
+        while let Err(error) = cluster
+            .node(new - 1)
+            .change_membership(wanted.clone())
+            .await
+        {
             assert!(error.may_have_happened(), "{error}");
         }
         let members = (old + 1..=new).map(|id| (id, cluster.address(id).to_string()));
         client.set_members(Remote::members("counters", members));
         cluster.stop(old).await;
-        client.execute(&0).await.expect("the client reaches the remaining members");
+        client
+            .execute(&0)
+            .await
+            .expect("the client reaches the remaining members");
     }
     end.store(true, Ordering::Relaxed);
     let seen = worker.await.unwrap();
-    assert!(!seen.is_empty() && seen.iter().copied().eq(1..=seen.len() as u64), "{seen:?}");
+    assert!(
+        !seen.is_empty() && seen.iter().copied().eq(1..=seen.len() as u64),
+        "{seen:?}"
+    );
     assert_eq!(client.query(&()).await, Ok(seen.len() as u64));
 }

@@ -6,7 +6,9 @@ use std::net::SocketAddr;
 use quorate::client::Remote;
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
-use quorate::{ApplyContext, Client, ClientListener, Node, Queryable, StateMachine, snapshot_with_serde};
+use quorate::{
+    ApplyContext, Client, ClientListener, Node, Queryable, StateMachine, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 use tests::ports::free_ports;
 use tests::wait::eventually;
@@ -53,8 +55,15 @@ pub(crate) struct Served {
 
 impl Served {
     pub(crate) async fn start<E: Engine>(config: ClientListenerConfig) -> Self {
-        let members = ClusterSetup::<E>::new("counters", 1..=3).on_files().start(Counter::default);
-        let mut served = Self { members, listeners: BTreeMap::new(), ports: free_ports(), config };
+        let members = ClusterSetup::<E>::new("counters", 1..=3)
+            .on_files()
+            .start(Counter::default);
+        let mut served = Self {
+            members,
+            listeners: BTreeMap::new(),
+            ports: free_ports(),
+            config,
+        };
         for id in 1..=3 {
             served.reopen(id).await;
         }
@@ -76,7 +85,12 @@ impl Served {
     pub(crate) async fn reopen(&mut self, id: u64) {
         self.listeners.remove(&id);
         // A dropped listener releases its address asynchronously.
-        let open = async || self.config.clone().open(self.address(id), self.node(id).clone()).await;
+        let open = async || {
+            self.config
+                .clone()
+                .open(self.address(id), self.node(id).clone())
+                .await
+        };
         let listener = eventually("the listener opens", open).await;
         self.listeners.insert(id, listener);
     }

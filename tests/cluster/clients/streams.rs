@@ -8,7 +8,9 @@ use std::time::Duration;
 use futures::stream::{self, StreamExt};
 use quorate::admin::AdminClient;
 use quorate::backup::RestoreListener;
-use quorate::client::{ByteStream, ClientAccess, ClientCredentials, Incoming, Permission, Remote, Secret};
+use quorate::client::{
+    ByteStream, ClientAccess, ClientCredentials, Incoming, Permission, Remote, Secret,
+};
 use quorate::config::{ClientConfig, ClientListenerConfig};
 use quorate::engine::Engine;
 use quorate::{Client, ClientListener, Node, NodeId, Tcp};
@@ -53,7 +55,9 @@ fn transport(network: &DuplexNetwork, id: u64, address: &str) -> Tcp {
 }
 
 fn serve(incoming: impl Into<Incoming>, node: &Node<Sum>, access: ClientAccess) -> ClientListener {
-    ClientListenerConfig::default().serve(incoming, node.clone(), access).unwrap()
+    ClientListenerConfig::default()
+        .serve(incoming, node.clone(), access)
+        .unwrap()
 }
 
 /// Returns a client of the single member at `address`.
@@ -66,7 +70,11 @@ pub(crate) async fn member_is_added_and_moved_by_url<E: Engine>() {
     let network = DuplexNetwork::default();
     let setup = ClusterSetup::<E>::new("sums", 1..=3);
     let start = |id, address: &str| {
-        setup.builder(id, Sum(0)).transport(transport(&network, id, address)).start().unwrap()
+        setup
+            .builder(id, Sum(0))
+            .transport(transport(&network, id, address))
+            .start()
+            .unwrap()
     };
     let nodes = urls("members").map(|(id, address)| start(id, &address));
     let _listener = serve(listen(&network, &url(1, "clients")), &nodes[0], access());
@@ -80,10 +88,16 @@ pub(crate) async fn member_is_added_and_moved_by_url<E: Engine>() {
     // The change of address closes the connections to the old address, which cannot be dialled again.
     network.rename("/run/node 4.sock", &url(4, "moved"));
     admin.set_address(4, url(4, "moved")).await.unwrap();
-    assert_eq!(admin.members().await.unwrap().address(NodeId(4)), Some(&*url(4, "moved")));
+    assert_eq!(
+        admin.members().await.unwrap().address(NodeId(4)),
+        Some(&*url(4, "moved"))
+    );
     assert_eq!(client.execute(&1).await.unwrap(), 6);
     assert_eq!(learner.read(|sum| sum.0).await.unwrap(), 6);
-    let refused = admin.set_address(4, url(4, &"x".repeat(300))).await.unwrap_err();
+    let refused = admin
+        .set_address(4, url(4, &"x".repeat(300)))
+        .await
+        .unwrap_err();
     assert!(refused.to_string().contains("255"), "{refused}");
 }
 
@@ -91,25 +105,44 @@ pub(crate) async fn hosts_serve_groups_on_in_memory_streams<E: Engine>() {
     let network = DuplexNetwork::default();
     let setup = ClusterSetup::<E>::new("sums", 1..=3).for_hosts();
     let _hosts = urls("members").map(|(id, address)| {
-        let host = setup.host_builder(id).transport(transport(&network, id, &address)).start().unwrap();
+        let host = setup
+            .host_builder(id)
+            .transport(transport(&network, id, &address))
+            .start()
+            .unwrap();
         let incoming = listen(&network, &url(id, "clients"));
-        let listener = ClientListenerConfig::default().serve_host(incoming, &host, access()).unwrap();
+        let listener = ClientListenerConfig::default()
+            .serve_host(incoming, &host, access())
+            .unwrap();
         for group in [7_u32, 8] {
-            listener.add_group(host.group(group, [1, 2, 3], Sum::default()).start().unwrap()).unwrap();
+            listener
+                .add_group(
+                    host.group(group, [1, 2, 3], Sum::default())
+                        .start()
+                        .unwrap(),
+                )
+                .unwrap();
         }
         (host, listener)
     });
     for group in [7_u32, 8] {
-        let members = Remote::members_of_group("sums", group, urls("clients"), credentials(&network));
+        let members =
+            Remote::members_of_group("sums", group, urls("clients"), credentials(&network));
         let client = Client::<Sum>::with_config(members, ClientConfig::default());
-        assert_eq!(client.execute(&group.into()).await.unwrap(), u64::from(group));
+        assert_eq!(
+            client.execute(&group.into()).await.unwrap(),
+            u64::from(group)
+        );
         assert_eq!(client.query(&()).await.unwrap(), u64::from(group));
     }
 }
 
 pub(crate) async fn backup_and_restore_work_on_in_memory_streams<E: Engine>() {
     let (network, directory) = (DuplexNetwork::default(), tempfile::tempdir().unwrap());
-    let node = lone_node("sums", Sum::default()).engine::<E>().start().unwrap();
+    let node = lone_node("sums", Sum::default())
+        .engine::<E>()
+        .start()
+        .unwrap();
     node.propose(9).await.unwrap();
     let _listener = serve(listen(&network, "old"), &node, access());
     let admin = |address| AdminClient::with_credentials("", [address], credentials(&network));
@@ -117,7 +150,10 @@ pub(crate) async fn backup_and_restore_work_on_in_memory_streams<E: Engine>() {
     admin("old").backup(&mut backup).await.unwrap();
     let restoring = RestoreListener::serve(listen(&network, "new"), "sums-2", access()).unwrap();
     let open_log = || quorate::FileLog::open(directory.path());
-    let (new, restoring) = (admin("new"), restoring.begin::<E, _, _>("sums", [1], 1, open_log, Sum::default));
+    let (new, restoring) = (
+        admin("new"),
+        restoring.begin::<E, _, _>("sums", [1], 1, open_log, Sum::default),
+    );
     let (sent, state) = tokio::join!(new.restore(&*backup), restoring);
     sent.unwrap();
     assert_eq!(state.0, 9);
@@ -128,11 +164,20 @@ pub(crate) async fn unix_socket_admits_only_secret_and_tls<E: Engine>() {
 
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("clients.sock").display().to_string();
-    let node = lone_node("sums", Sum::default()).engine::<E>().start().unwrap();
-    let (access, credentials) =
-        (access(), ClientCredentials::default().dialer(UnixStream::connect::<String>));
+    let node = lone_node("sums", Sum::default())
+        .engine::<E>()
+        .start()
+        .unwrap();
+    let (access, credentials) = (
+        access(),
+        ClientCredentials::default().dialer(UnixStream::connect::<String>),
+    );
     let refusal = async |credentials: ClientCredentials| {
-        AdminClient::with_credentials("sums", [&path], credentials).members().await.unwrap_err().to_string()
+        AdminClient::with_credentials("sums", [&path], credentials)
+            .members()
+            .await
+            .unwrap_err()
+            .to_string()
     };
     #[cfg(feature = "tls")]
     let (authority, plaintext) = (tests::authority::Authority::default(), credentials.clone());
@@ -153,20 +198,37 @@ pub(crate) async fn unix_socket_admits_only_secret_and_tls<E: Engine>() {
         assert!(refusal.contains(reason), "{refusal}");
     }
     assert!(
-        refusal(credentials.clone().secret(secret(3))).await.contains("does not accept the client's secret")
+        refusal(credentials.clone().secret(secret(3)))
+            .await
+            .contains("does not accept the client's secret")
     );
-    assert_eq!(client(&path, credentials.secret(secret(1))).execute(&3).await.unwrap(), 3);
+    assert_eq!(
+        client(&path, credentials.secret(secret(1)))
+            .execute(&3)
+            .await
+            .unwrap(),
+        3
+    );
 }
 
 pub(crate) async fn client_retries_dialer_that_fails_hangs_or_panics<E: Engine>() {
     let network = DuplexNetwork::default();
-    let node = lone_node("sums", Sum::default()).engine::<E>().start().unwrap();
+    let node = lone_node("sums", Sum::default())
+        .engine::<E>()
+        .start()
+        .unwrap();
     let _listener = serve(listen(&network, "clients"), &node, access());
     let failing = async |_: String| Err::<ByteStream, _>(io::Error::other("the tunnel is closed"));
-    let admin =
-        AdminClient::with_credentials("sums", ["clients"], ClientCredentials::default().dialer(failing));
+    let admin = AdminClient::with_credentials(
+        "sums",
+        ["clients"],
+        ClientCredentials::default().dialer(failing),
+    );
     let error = admin.members().await.unwrap_err();
-    assert!(error.is_unreachable() && error.to_string().contains("the tunnel is closed"), "{error}");
+    assert!(
+        error.is_unreachable() && error.to_string().contains("the tunnel is closed"),
+        "{error}"
+    );
 
     let attempts = AtomicUsize::new(0);
     let unreliable = move |address: String| {
@@ -180,19 +242,26 @@ pub(crate) async fn client_retries_dialer_that_fails_hangs_or_panics<E: Engine>(
             }
         }
     };
-    let client = client("clients", ClientCredentials::from(secret(1)).dialer(unreliable));
+    let client = client(
+        "clients",
+        ClientCredentials::from(secret(1)).dialer(unreliable),
+    );
     assert_eq!(client.execute(&4).await.unwrap(), 4);
 }
 
 pub(crate) async fn errors_and_end_of_incoming_disconnect_no_client<E: Engine>() {
-    let node = lone_node("sums", Sum::default()).engine::<E>().start().unwrap();
+    let node = lone_node("sums", Sum::default())
+        .engine::<E>()
+        .start()
+        .unwrap();
     let (near, far) = duplex(1024);
     let connections =
         stream::iter([Err(io::Error::other("out of descriptors"))]).chain(stream::iter([Ok(far)]));
     let _listener = serve(Incoming::new(connections), &node, access());
     let near = std::sync::Mutex::new(Some(near));
-    let once =
-        move |_: String| std::future::ready(near.lock().unwrap().take().ok_or(io::Error::other("used")));
+    let once = move |_: String| {
+        std::future::ready(near.lock().unwrap().take().ok_or(io::Error::other("used")))
+    };
     let client = client("only", ClientCredentials::from(secret(1)).dialer(once));
     for sum in 1..=3 {
         assert_eq!(client.execute(&1).await.unwrap(), sum);
@@ -201,12 +270,25 @@ pub(crate) async fn errors_and_end_of_incoming_disconnect_no_client<E: Engine>()
 
 pub(crate) async fn silent_streams_beyond_limit_are_closed<E: Engine>() {
     let network = DuplexNetwork::default();
-    let node = lone_node("sums", Sum::default()).engine::<E>().start().unwrap();
-    let config = ClientListenerConfig::default().connections_max(64).io_timeout(Duration::from_secs(3600));
-    let _listener = config.serve(listen(&network, "clients"), node, access()).unwrap();
+    let node = lone_node("sums", Sum::default())
+        .engine::<E>()
+        .start()
+        .unwrap();
+    let config = ClientListenerConfig::default()
+        .connections_max(64)
+        .io_timeout(Duration::from_secs(3600));
+    let _listener = config
+        .serve(listen(&network, "clients"), node, access())
+        .unwrap();
     let mut silent = [(); 70].map(|()| network.connect("clients").unwrap());
     for stream in &mut silent[..6] {
         assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
     }
-    assert_eq!(client("clients", credentials(&network)).execute(&1).await.unwrap(), 1);
+    assert_eq!(
+        client("clients", credentials(&network))
+            .execute(&1)
+            .await
+            .unwrap(),
+        1
+    );
 }

@@ -21,7 +21,11 @@ async fn gap<E: Engine>(members: u64, options: E::Options, is_reported: bool) ->
     let begun = Instant::now();
     if is_reported {
         // The other members learn that the leader's process has ended.
-        for other in cluster.nodes().iter().filter(|other| other.id() != leader.id()) {
+        for other in cluster
+            .nodes()
+            .iter()
+            .filter(|other| other.id() != leader.id())
+        {
             network.report(other.id(), TransportEvent::Unreachable(leader.id()));
             network.report(other.id(), TransportEvent::Down(leader.id()));
         }
@@ -37,7 +41,10 @@ pub(crate) async fn leader_reported_down_is_replaced_without_timeout<E: Engine>(
     pause();
     for members in [3, 5, 7] {
         let gap = gap::<E>(members, E::Options::default(), true).await;
-        assert!(gap < ELECTION_TIMEOUT_MIN / 10, "{gap:?} with {members} members");
+        assert!(
+            gap < ELECTION_TIMEOUT_MIN / 10,
+            "{gap:?} with {members} members"
+        );
     }
 }
 
@@ -64,7 +71,12 @@ pub(crate) async fn reset_links_and_minority_of_false_reports_cause_no_election<
         network.report(misled.id(), TransportEvent::Down(leader.id()));
         sleep(Duration::from_millis(311)).await;
     }
-    assert!(cluster.nodes().iter().all(|node| node.status().generation == generation));
+    assert!(
+        cluster
+            .nodes()
+            .iter()
+            .all(|node| node.status().generation == generation)
+    );
 }
 
 /// The leader may be alive behind a firewall that refuses connections, and serve reads until its lease ends.
@@ -73,9 +85,21 @@ pub(crate) async fn reset_links_and_minority_of_false_reports_cause_no_election<
 async fn leader_with_lease_reported_down_is_replaced_only_after_timeout() {
     use quorate::config::{MultiPaxosConfig, RaftConfig};
     let gaps = [
-        gap::<quorate::Raft>(3, RaftConfig::default().lease_drift_ppm_max(Some(1000)), true).await,
-        gap::<quorate::MultiPaxos>(3, MultiPaxosConfig::default().lease_drift_ppm_max(Some(1000)), true)
-            .await,
+        gap::<quorate::Raft>(
+            3,
+            RaftConfig::default().lease_drift_ppm_max(Some(1000)),
+            true,
+        )
+        .await,
+        gap::<quorate::MultiPaxos>(
+            3,
+            MultiPaxosConfig::default().lease_drift_ppm_max(Some(1000)),
+            true,
+        )
+        .await,
     ];
-    assert!(gaps.iter().all(|gap| *gap >= ELECTION_TIMEOUT_MIN), "{gaps:?}");
+    assert!(
+        gaps.iter().all(|gap| *gap >= ELECTION_TIMEOUT_MIN),
+        "{gaps:?}"
+    );
 }

@@ -24,7 +24,9 @@ fn log_on(plan: &FaultPlan, dir: &Path, segment_bytes: u64) -> FileLog {
 
 async fn write_until_accepted(node: &Node<Ledger>, value: u64) {
     eventually("the disk accepts a write", async || {
-        node.propose(number(value)).await.inspect_err(|error| assert_eq!(*error, Error::StorageFull))
+        node.propose(number(value))
+            .await
+            .inspect_err(|error| assert_eq!(*error, Error::StorageFull))
     })
     .await;
 }
@@ -35,7 +37,11 @@ async fn fill(node: &Node<Ledger>) -> u64 {
         match node.propose((count, vec![7; 4000])).await {
             Ok(_) => {}
             Err(error) => {
-                assert_eq!(error, Error::StorageFull, "a full disk is reported before anything is lost");
+                assert_eq!(
+                    error,
+                    Error::StorageFull,
+                    "a full disk is reported before anything is lost"
+                );
                 return count;
             }
         }
@@ -52,7 +58,11 @@ pub(crate) async fn full_disk_refuses_writes_until_space_is_freed<E: Engine>() {
     plan.set_room(Some(1 << 20));
     let answered = fill(&node).await;
     assert!(answered > 100, "{answered}");
-    assert_eq!(node.read(|ledger| ledger.0.len()).await.unwrap() as u64, answered + 1, "reads continue");
+    assert_eq!(
+        node.read(|ledger| ledger.0.len()).await.unwrap() as u64,
+        answered + 1,
+        "reads continue"
+    );
     plan.set_room(None);
     write_until_accepted(&node, 1_000_000).await;
     let written = node.read(|ledger| ledger.0.clone()).await.unwrap();
@@ -78,7 +88,11 @@ async fn with_full_follower<E: Engine>() -> (TestCluster<Ledger>, FaultPlan, [u6
     let plan = plans[full as usize - 1].clone();
     plan.set_room(Some(1 << 20));
     for count in 0..1000 {
-        cluster.node(leader).propose((count, vec![7; 4000])).await.unwrap();
+        cluster
+            .node(leader)
+            .propose((count, vec![7; 4000]))
+            .await
+            .unwrap();
         wait_for_follower(cluster.node(full)).await;
     }
     (cluster, plan, [leader, full, third])
@@ -88,7 +102,12 @@ async fn with_full_follower<E: Engine>() -> (TestCluster<Ledger>, FaultPlan, [u6
 /// quarter of a segment.
 async fn wait_for_follower(follower: &Node<Ledger>) {
     let mut status = follower.watch();
-    let refuses = |status: &Status| status.notes.iter().any(|note| note.contains("the reserve included"));
+    let refuses = |status: &Status| {
+        status
+            .notes
+            .iter()
+            .any(|note| note.contains("the reserve included"))
+    };
     tokio::select! {
         biased;
         refusing = status.wait_for(refuses) => drop(refusing.unwrap()),
@@ -102,7 +121,10 @@ pub(crate) async fn full_disk_on_follower_does_not_stop_cluster<E: Engine>() {
     assert_eq!(refused, Err(Error::StorageFull));
     plan.set_room(None);
     write_until_accepted(cluster.node(full), 2).await;
-    assert_eq!(cluster.node(full).read(|ledger| ledger.0.len()).await, Ok(1001));
+    assert_eq!(
+        cluster.node(full).read(|ledger| ledger.0.len()).await,
+        Ok(1001)
+    );
     cluster.stop_all().await;
 }
 
@@ -112,9 +134,15 @@ pub(crate) async fn member_with_full_disk_still_votes<E: Engine>() {
     cluster.network.isolate(leader);
     let mut status = cluster.node(third).watch();
     let elected = status.wait_for(|status| status.leader == Some(NodeId(third)));
-    timeout(Duration::from_secs(30), elected).await.expect("two of three are a majority").unwrap();
+    timeout(Duration::from_secs(30), elected)
+        .await
+        .expect("two of three are a majority")
+        .unwrap();
     plan.set_room(None);
     write_until_accepted(cluster.node(full), 2).await;
-    assert_eq!(cluster.node(third).read(|ledger| ledger.0.len()).await, Ok(1001));
+    assert_eq!(
+        cluster.node(third).read(|ledger| ledger.0.len()).await,
+        Ok(1001)
+    );
     cluster.stop_all().await;
 }

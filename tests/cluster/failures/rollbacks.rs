@@ -25,7 +25,8 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
         let (host, node) = try_start(id, name);
         (host, node.unwrap())
     };
-    let [(host_1, node_1), (host_2, _node_2), (host_3, node_3)] = IDS.map(|id| start(id, &id.to_string()));
+    let [(host_1, node_1), (host_2, _node_2), (host_3, node_3)] =
+        IDS.map(|id| start(id, &id.to_string()));
     count_to(&node_3, 1).await;
     host_3.shutdown().await;
     copy_directory(&setup.directory("3"), &setup.directory("image"));
@@ -34,7 +35,10 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
     host_2.shutdown().await;
     count_to(&node_1, 5).await;
     // Node 1 must remember the durable state of node 3 even while its replica is quiescent.
-    eventually("quiescence", async || !E::CAPABILITIES.leader || host_1.resting(7).is_some()).await;
+    eventually("quiescence", async || {
+        !E::CAPABILITIES.leader || host_1.resting(7).is_some()
+    })
+    .await;
     host_3.shutdown().await;
 
     let (host_3, rolled_back) = start(3, "image");
@@ -48,13 +52,20 @@ pub(crate) async fn hosted_group_on_an_older_image_stops_with_the_cause<E: Engin
 
     eventually("node 1 reports the rollback", async || {
         let problems = node_1.health().await.problems;
-        problems.iter().any(|problem| problem.to_string().contains("the disk of node 3 was rolled back"))
+        problems.iter().any(|problem| {
+            problem
+                .to_string()
+                .contains("the disk of node 3 was rolled back")
+        })
     })
     .await;
     // No member that has seen the later state runs any more.
     host_1.shutdown().await;
     let refusal = try_start(3, "image").1.unwrap_err().to_string();
-    assert!(refusal.contains("the disk of node 3 was rolled back"), "{refusal}");
+    assert!(
+        refusal.contains("the disk of node 3 was rolled back"),
+        "{refusal}"
+    );
 }
 
 /// Unlike a host, a node closes its transport when it stops.
@@ -72,12 +83,20 @@ pub(crate) async fn node_on_an_older_image_is_reported_by_its_peer<E: Engine>() 
 
     let config = short_segments().confirmed(RecoveryMode::AcceptMoved);
     let image = FileLog::open_with_config(setup.directory("image"), config).unwrap();
-    let rolled_back = setup.builder_on(3, Sum(0), image).start_async().await.unwrap();
+    let rolled_back = setup
+        .builder_on(3, Sum(0), image)
+        .start_async()
+        .await
+        .unwrap();
     wait_until_stopped(&rolled_back).await;
     rolled_back.shutdown().await;
     eventually("node 1 reports the rollback", async || {
         let problems = node_1.health().await.problems;
-        problems.iter().any(|problem| problem.to_string().contains("the disk of node 3 was rolled back"))
+        problems.iter().any(|problem| {
+            problem
+                .to_string()
+                .contains("the disk of node 3 was rolled back")
+        })
     })
     .await;
     node_1.shutdown().await;

@@ -20,14 +20,20 @@ pub(crate) async fn distant_cluster<E: Engine>(
 ) -> (TestCluster<Ledger>, Links) {
     let network = Links::with_round_trip(members, round_trip);
     // Virtual time would advance while the runtime waits for a thread.
-    let config =
-        NodeConfig::default().apply_on(Some(ApplyOn::Inline)).request_timeout(Duration::from_secs(30));
+    let config = NodeConfig::default()
+        .apply_on(Some(ApplyOn::Inline))
+        .request_timeout(Duration::from_secs(30));
     let shared = network.clone();
-    let setup = ledgers::<E>(1..=members).config(config).transports(move |id| shared.transport(id));
+    let setup = ledgers::<E>(1..=members)
+        .config(config)
+        .transports(move |id| shared.transport(id));
     let clock = VirtualClock::begin();
     let cluster = setup
         .start_with(move |setup, id| {
-            setup.builder(id, Ledger::default()).engine_options(options.clone()).clock(clock.clone())
+            setup
+                .builder(id, Ledger::default())
+                .engine_options(options.clone())
+                .clock(clock.clone())
         })
         .unwrap();
     cluster.node(1).propose(number(0)).await.unwrap();

@@ -9,8 +9,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate::admin::Membership;
 use quorate::engine::{
-    Batch, Capabilities, Effects, Engine, EngineName, EngineStatus, Event, LogSummary, PeerProgress, Setup,
-    SnapshotMark, Time, WriteSeq,
+    Batch, Capabilities, Effects, Engine, EngineName, EngineStatus, Event, LogSummary,
+    PeerProgress, Setup, SnapshotMark, Time, WriteSeq,
 };
 use quorate::machine::LogTime;
 use quorate::storage::{
@@ -66,7 +66,10 @@ impl FaultSwitch {
 
     /// Returns a switch that makes each snapshot operation await a timer of the runtime.
     pub(crate) fn on_runtime() -> Self {
-        Self { needs_runtime: true, ..Self::default() }
+        Self {
+            needs_runtime: true,
+            ..Self::default()
+        }
     }
 
     fn is_armed(&self, point: FaultPoint) -> bool {
@@ -132,21 +135,35 @@ impl<L: LogStorage> LogStorage for Faulty<L> {
 impl SnapshotStorage for Faulty<Box<dyn SnapshotStorage>> {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.switch.before_snapshot_operation().await;
-        Ok(Box::new(Faulty::new(self.inner.begin(mark).await?, self.switch.clone())))
+        Ok(Box::new(Faulty::new(
+            self.inner.begin(mark).await?,
+            self.switch.clone(),
+        )))
     }
 
-    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(
+        &self,
+        incoming: &IncomingSnapshot,
+    ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         self.switch.panic_if_armed(FaultPoint::SnapshotReceived);
         self.switch.before_snapshot_operation().await;
-        Ok(Box::new(Faulty::new(self.inner.receive(incoming).await?, self.switch.clone())))
+        Ok(Box::new(Faulty::new(
+            self.inner.receive(incoming).await?,
+            self.switch.clone(),
+        )))
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         self.switch.before_snapshot_operation().await;
         let found = self.inner.latest().await?;
-        self.switch.open.fetch_add(usize::from(found.is_some()), Ordering::SeqCst);
+        self.switch
+            .open
+            .fetch_add(usize::from(found.is_some()), Ordering::SeqCst);
         Ok(found.map(|found| {
-            Box::new(CountedReader { inner: found, switch: self.switch.clone() }) as Box<dyn SnapshotReader>
+            Box::new(CountedReader {
+                inner: found,
+                switch: self.switch.clone(),
+            }) as Box<dyn SnapshotReader>
         }))
     }
 }
@@ -205,7 +222,11 @@ impl<T: Transport> Transport for Faulty<T> {
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         self.switch.panic_if_armed(FaultPoint::Send);
         let is_dropped = lane == Lane::Bulk && self.switch.is_armed(FaultPoint::Bulk);
-        if is_dropped { Ok(()) } else { self.inner.send(to, lane, frame) }
+        if is_dropped {
+            Ok(())
+        } else {
+            self.inner.send(to, lane, frame)
+        }
     }
 
     fn poll_arrival(&mut self, cx: &mut Context<'_>) -> Poll<TransportEvent> {
@@ -224,7 +245,11 @@ impl<T: Transport> Transport for Faulty<T> {
 impl Clock for Faulty<SystemClock> {
     fn now(&self) -> Time {
         self.switch.panic_if_armed(FaultPoint::Clock);
-        self.switch.stopped_at.get().copied().unwrap_or_else(|| self.inner.now())
+        self.switch
+            .stopped_at
+            .get()
+            .copied()
+            .unwrap_or_else(|| self.inner.now())
     }
 
     fn wall(&self) -> LogTime {
@@ -238,9 +263,16 @@ impl Clock for Faulty<SystemClock> {
 
 impl Timer for Faulty<Box<dyn Timer>> {
     fn poll_until(&mut self, cx: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        let Self { inner: timer, switch } = self;
+        let Self {
+            inner: timer,
+            switch,
+        } = self;
         switch.panic_if_armed(FaultPoint::Timer);
-        if switch.stopped_at.get().is_some() { Poll::Pending } else { timer.poll_until(cx, deadline) }
+        if switch.stopped_at.get().is_some() {
+            Poll::Pending
+        } else {
+            timer.poll_until(cx, deadline)
+        }
     }
 }
 
@@ -257,10 +289,31 @@ impl<E: Engine> Engine for Faulty<E> {
     type Options = Faulty<E::Options>;
 
     fn recover(setup: Setup<Self::Options>, summary: &LogSummary) -> Result<Self, StartError> {
-        let Setup { node, founders, now, seed, timing, flow, options: Faulty { inner: options, switch } } =
-            setup;
+        let Setup {
+            node,
+            founders,
+            now,
+            seed,
+            timing,
+            flow,
+            options: Faulty {
+                inner: options,
+                switch,
+            },
+        } = setup;
         Ok(Self::new(
-            E::recover(Setup { node, founders, now, seed, timing, flow, options }, summary)?,
+            E::recover(
+                Setup {
+                    node,
+                    founders,
+                    now,
+                    seed,
+                    timing,
+                    flow,
+                    options,
+                },
+                summary,
+            )?,
             switch,
         ))
     }
@@ -311,6 +364,11 @@ impl<E: Engine> Engine for Faulty<E> {
     }
 
     fn check_cluster(members: &[&Self]) -> u64 {
-        E::check_cluster(&members.iter().map(|member| &member.inner).collect::<Vec<_>>())
+        E::check_cluster(
+            &members
+                .iter()
+                .map(|member| &member.inner)
+                .collect::<Vec<_>>(),
+        )
     }
 }

@@ -29,7 +29,10 @@ pub(crate) fn ledgers<E>(members: impl IntoIterator<Item = u64>) -> ClusterSetup
 
 /// Starts 3 nodes with in-memory logs.
 pub(crate) fn in_memory<E: Engine>(config: &NodeConfig) -> [Node<Ledger>; 3] {
-    ledgers::<E>(1..=3).config(config.clone()).start(Ledger::default).into_nodes()
+    ledgers::<E>(1..=3)
+        .config(config.clone())
+        .start(Ledger::default)
+        .into_nodes()
 }
 
 /// Starts 3 nodes with in-memory logs, and waits until node 1 leads. Nodes 2 and 3 have election and request timeouts of 1 hour.
@@ -37,7 +40,11 @@ pub(crate) async fn led_by_node_1<E: Engine>() -> [Node<Ledger>; 3] {
     let mut setup = ledgers::<E>(1..=3);
     let one = setup.start_node(1, Ledger::default());
     let hour = Duration::from_secs(3600);
-    setup.config = setup.config.election_timeout_min(hour).election_timeout_max(hour).request_deadline(hour);
+    setup.config = setup
+        .config
+        .election_timeout_min(hour)
+        .election_timeout_max(hour)
+        .request_deadline(hour);
     let [two, three] = [2, 3].map(|id| setup.start_node(id, Ledger::default()));
     // The first election needs no timeout, so another node wins it if the machine is busy.
     while one.wait_for_leader().await.unwrap() != NodeId(1) {
@@ -48,7 +55,11 @@ pub(crate) async fn led_by_node_1<E: Engine>() -> [Node<Ledger>; 3] {
 
 /// Starts a single-node cluster.
 pub(crate) fn single_node<E: Engine>(log: impl LogStorage, config: &NodeConfig) -> Node<Ledger> {
-    ledgers::<E>([1]).config(config.clone()).builder_on(1, Ledger::default(), log).start().unwrap()
+    ledgers::<E>([1])
+        .config(config.clone())
+        .builder_on(1, Ledger::default(), log)
+        .start()
+        .unwrap()
 }
 
 /// Returns the leader among `nodes`, after it has committed the number 0.

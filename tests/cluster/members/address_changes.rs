@@ -15,11 +15,17 @@ use crate::harness::ledger::{Ledger, ledgers, number};
 /// Describes a cluster with the initial `members` and logs in files.
 fn on_files<E>(members: impl IntoIterator<Item = u64>) -> ClusterSetup<E, FileLog> {
     // The last member to stop waits half of this timeout for a leadership transfer.
-    ledgers(members).config(NodeConfig::default().request_deadline(Duration::from_secs(2))).on_files()
+    ledgers(members)
+        .config(NodeConfig::default().request_deadline(Duration::from_secs(2)))
+        .on_files()
 }
 
 fn start<E: Engine>(setup: &ClusterSetup<E, FileLog>, id: u64, transport: Tcp) -> Node<Ledger> {
-    setup.builder(id, Ledger::default()).transport(transport).start().unwrap()
+    setup
+        .builder(id, Ledger::default())
+        .transport(transport)
+        .start()
+        .unwrap()
 }
 
 /// Bootstraps node 1 and replaces it by nodes 2 to 4, whose addresses are therefore in the log.
@@ -32,11 +38,17 @@ async fn replace_initial_member(setup: &ClusterSetup<Raft, FileLog>) -> Vec<Node
         members.push(start(setup, id, network.transport(id)));
         let address = network.address(id).to_string();
         eventually("the addition", async || {
-            initial_member.add_learner(id, format!("tcp://{address}/")).await
+            initial_member
+                .add_learner(id, format!("tcp://{address}/"))
+                .await
         })
         .await;
         let membership = initial_member.members().await.unwrap();
-        assert_eq!(membership.address(NodeId(id)), Some(&*address), "the address is normalized");
+        assert_eq!(
+            membership.address(NodeId(id)),
+            Some(&*address),
+            "the address is normalized"
+        );
         eventually("the promotion", async || initial_member.promote(id).await).await;
     }
     let is_removed = async || match members[0].remove(1).await {
@@ -58,9 +70,14 @@ async fn cluster_after_all_addresses_change_serves_again() {
         for (member, count) in members.iter().zip(2..) {
             eventually("a write", async || member.propose(number(count)).await).await;
         }
-        eventually("a read", async || members[0].read(|ledger| ledger.0.clone()).await).await
+        eventually("a read", async || {
+            members[0].read(|ledger| ledger.0.clone()).await
+        })
+        .await
     };
-    let numbers = timeout(Duration::from_secs(60), served).await.expect("the cluster serves again");
+    let numbers = timeout(Duration::from_secs(60), served)
+        .await
+        .expect("the cluster serves again");
     // A write that was retried may be applied twice.
     assert_eq!(BTreeSet::from_iter(numbers), BTreeSet::from([1, 2, 3, 4]));
 }
@@ -86,17 +103,24 @@ async fn initial_members_need_no_list_after_their_first_start<E: Engine>() {
     let served = async {
         let first = TcpNetwork::new(1..=3);
         let members = bootstrapped(&setup, &first).await;
-        let refusal = members[0].add_learner(4, first.address(2).to_string()).await.unwrap_err().to_string();
+        let refusal = members[0]
+            .add_learner(4, first.address(2).to_string())
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(refusal.contains("node 2 is found at"), "{refusal}");
         stop(members).await;
         let now = TcpNetwork::new(1..=3);
         stop(bootstrapped(&setup, &now).await).await;
-        let members = [1, 2, 3].map(|id| start(&setup, id, now.listen(id).with_peers(id, Peers::default())));
+        let members =
+            [1, 2, 3].map(|id| start(&setup, id, now.listen(id).with_peers(id, Peers::default())));
         for (member, count) in members.iter().zip(1..) {
             eventually("a write", async || member.propose(number(count)).await).await;
         }
     };
-    timeout(Duration::from_secs(60), served).await.expect("the cluster serves again");
+    timeout(Duration::from_secs(60), served)
+        .await
+        .expect("the cluster serves again");
 }
 
 #[tokio::test]

@@ -12,7 +12,12 @@ pub(crate) async fn leadership_transfers_on_request_and_before_shutdown<E: Engin
     let [one, two, _three] = led_by_node_1::<E>().await;
     one.propose(number(1)).await.unwrap();
     two.transfer_leadership(Some(NodeId(2))).await.unwrap();
-    let led = two.watch().wait_for(|status| status.role == Role::Leader).await.unwrap().generation;
+    let led = two
+        .watch()
+        .wait_for(|status| status.role == Role::Leader)
+        .await
+        .unwrap()
+        .generation;
     let writes: Vec<_> = (10..110).map(|count| one.propose(number(count))).collect();
     two.shutdown().await;
     for write in writes {
@@ -20,5 +25,8 @@ pub(crate) async fn leadership_transfers_on_request_and_before_shutdown<E: Engin
     }
     one.propose(number(200)).await.unwrap();
     let now = one.status();
-    assert!(now.generation > led && now.leader != Some(NodeId(2)), "{now}");
+    assert!(
+        now.generation > led && now.leader != Some(NodeId(2)),
+        "{now}"
+    );
 }

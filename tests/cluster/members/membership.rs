@@ -30,7 +30,10 @@ type Nodes = Arc<Mutex<Vec<Node<Ledger>>>>;
 
 impl Load {
     fn on(nodes: Vec<Node<Ledger>>) -> Self {
-        let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (stop, written) = (
+            Arc::new(AtomicBool::new(false)),
+            Arc::new(AtomicU64::new(0)),
+        );
         let (ends, counts, nodes) = (stop.clone(), written.clone(), Arc::new(Mutex::new(nodes)));
         let writers = nodes.clone();
         let task = tokio::spawn(async move {
@@ -58,7 +61,12 @@ impl Load {
             }
             (acknowledged, longest)
         });
-        Self { stop, written, task, nodes }
+        Self {
+            stop,
+            written,
+            task,
+            nodes,
+        }
     }
 
     /// Sends all further writes to `nodes`.
@@ -69,7 +77,10 @@ impl Load {
     /// Waits until 10 more writes are acknowledged.
     async fn wait_for_progress(&self) {
         let before = self.written.load(Ordering::Relaxed);
-        eventually("writes resume", async || self.written.load(Ordering::Relaxed) >= before + 10).await;
+        eventually("writes resume", async || {
+            self.written.load(Ordering::Relaxed) >= before + 10
+        })
+        .await;
     }
 
     /// Stops the writes, and returns the acknowledged numbers.
@@ -86,11 +97,16 @@ impl Load {
 async fn assert_contains_once(node: &Node<Ledger>, acknowledged: &[u64]) {
     let ledger = node.read(|ledger| ledger.0.clone()).await.unwrap();
     let mut counts = BTreeMap::<u64, usize>::new();
-    ledger.iter().for_each(|number| *counts.entry(*number).or_default() += 1);
+    ledger
+        .iter()
+        .for_each(|number| *counts.entry(*number).or_default() += 1);
     for number in acknowledged {
         assert_eq!(counts.get(number), Some(&1), "{number}");
     }
-    assert!(counts.values().all(|count| *count == 1), "no number is applied twice");
+    assert!(
+        counts.values().all(|count| *count == 1),
+        "no number is applied twice"
+    );
 }
 
 pub(crate) async fn cluster_under_load_grows_to_five_and_shrinks_back<E: Engine>() {
@@ -98,8 +114,17 @@ pub(crate) async fn cluster_under_load_grows_to_five_and_shrinks_back<E: Engine>
     (2..=5).for_each(|id| cluster.start(id));
     let load = Load::on(vec![cluster.node(1).clone()]);
     load.wait_for_progress().await;
-    for (receiver, ids) in [(1, &[1, 2, 3][..]), (3, &[1, 2, 3, 4, 5]), (5, &[1, 3, 5]), (3, &[1])] {
-        cluster.node(receiver).change_membership(voters(ids.to_vec())).await.unwrap();
+    for (receiver, ids) in [
+        (1, &[1, 2, 3][..]),
+        (3, &[1, 2, 3, 4, 5]),
+        (5, &[1, 3, 5]),
+        (3, &[1]),
+    ] {
+        cluster
+            .node(receiver)
+            .change_membership(voters(ids.to_vec()))
+            .await
+            .unwrap();
         let now = cluster.node(1).members().await.unwrap();
         assert_eq!(now.voters(), voters(ids.to_vec()).voters());
         load.wait_for_progress().await;
@@ -134,11 +159,16 @@ pub(crate) async fn removed_node_causes_no_election<E: Engine>() {
     remaining.propose(number(1)).await.unwrap();
     cluster.node(removed).remove(removed).await.unwrap();
     let mut status = cluster.node(removed).watch();
-    let is_removed = |status: &Status| status.role == Role::Learner && status.membership.voters().len() == 2;
+    let is_removed =
+        |status: &Status| status.role == Role::Learner && status.membership.voters().len() == 2;
     status.wait_for(is_removed).await.unwrap();
     let generation = remaining.status().generation;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(remaining.status().generation, generation, "there was no election");
+    assert_eq!(
+        remaining.status().generation,
+        generation,
+        "there was no election"
+    );
     remaining.propose(number(2)).await.unwrap();
 }
 
@@ -148,7 +178,12 @@ pub(crate) async fn removed_leader_transfers_leadership<E: Engine>() {
     cluster.node(remaining[0]).propose(number(1)).await.unwrap();
     cluster.node(leader).remove(leader).await.unwrap();
     cluster.node(remaining[0]).propose(number(2)).await.unwrap();
-    let next = cluster.node(remaining[0]).wait_for_leader().await.unwrap().0;
+    let next = cluster
+        .node(remaining[0])
+        .wait_for_leader()
+        .await
+        .unwrap()
+        .0;
     assert!(remaining.contains(&next), "{next}");
     let now = cluster.node(remaining[1]).members().await.unwrap();
     assert_eq!(now.voters(), voters(remaining).voters());
@@ -165,7 +200,12 @@ pub(crate) async fn invalid_change_is_refused_without_effect<E: Engine>() {
     assert!(refusal(node.force_membership(no_voters).await).contains("without voters"));
     assert!(refusal(node.force_remove(9).await).contains("no member"));
     assert!(refusal(node.add_learner(1, "").await).contains("is a voter already"));
-    assert!(node.members().await.unwrap().has_same_members(&voters([1, 2, 3])));
+    assert!(
+        node.members()
+            .await
+            .unwrap()
+            .has_same_members(&voters([1, 2, 3]))
+    );
 }
 
 /// A node loses its disk and restarts with the same ID. The node is refused, reports the refusal, and causes no election.
@@ -188,10 +228,19 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     let refused = status.wait_for(refused).await.unwrap().clone();
     let refusal = refused.refused_stores[0];
     assert_eq!((refusal.node, refusal.known), (NodeId(wiped), known));
-    assert!(refused.notes.iter().any(|note| note.contains("remove node") && note.contains("add it again")));
+    assert!(
+        refused
+            .notes
+            .iter()
+            .any(|note| note.contains("remove node") && note.contains("add it again"))
+    );
     let generation = remaining.status().generation;
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(remaining.status().generation, generation, "there was no election");
+    assert_eq!(
+        remaining.status().generation,
+        generation,
+        "there was no election"
+    );
     remaining.propose(number(2)).await.unwrap();
     let rejoin = "membership::wiped_node_is_refused_and_rejoins_as_learner, its return";
     if !can_take::<E>(rejoin, Needs::MembershipChange) {
@@ -201,7 +250,11 @@ pub(crate) async fn wiped_node_is_refused_and_rejoins_as_learner<E: Engine>() {
     remaining.add_learner(wiped, "").await.unwrap();
     remaining.promote(wiped).await.unwrap();
     let again = remaining.members().await.unwrap().store(NodeId(wiped));
-    assert_eq!(again, Some(refusal.found), "the membership records the store of a voter");
+    assert_eq!(
+        again,
+        Some(refusal.found),
+        "the membership records the store of a voter"
+    );
     // With another node stopped, the quorum needs the node that was added again.
     cluster.stop(other).await;
     cluster.node(wiped).propose(number(3)).await.unwrap();
@@ -217,27 +270,61 @@ pub(crate) async fn removed_node_reports_removal<E: Engine>() {
     let wait_for_removal = async |by_others: Option<bool>| {
         let mut status = removed_node.watch();
         let knows_removal = |status: &Status| {
-            status.removed.is_some_and(|it| by_others.is_none_or(|expected| it.told_by.is_some() == expected))
+            status
+                .removed
+                .is_some_and(|it| by_others.is_none_or(|expected| it.told_by.is_some() == expected))
         };
         let status = status.wait_for(knows_removal).await.unwrap().clone();
-        assert!(status.notes.iter().any(|note| note.contains("was removed")), "{:?}", status.notes);
+        assert!(
+            status.notes.iter().any(|note| note.contains("was removed")),
+            "{:?}",
+            status.notes
+        );
         let refused = removed_node.propose(number(1)).await.unwrap_err();
-        assert!(matches!(refused, Error::NoLeader { removed: Some(_), .. }), "{refused:?}");
-        assert!(refused.to_string().contains("this node was removed from the cluster"), "{refused}");
-        assert!(matches!(removed_node.read(|_| ()).await, Err(Error::NoLeader { removed: Some(_), .. })));
+        assert!(
+            matches!(
+                refused,
+                Error::NoLeader {
+                    removed: Some(_),
+                    ..
+                }
+            ),
+            "{refused:?}"
+        );
+        assert!(
+            refused
+                .to_string()
+                .contains("this node was removed from the cluster"),
+            "{refused}"
+        );
+        assert!(matches!(
+            removed_node.read(|_| ()).await,
+            Err(Error::NoLeader {
+                removed: Some(_),
+                ..
+            })
+        ));
     };
     remaining.remove(removed_node.id()).await.unwrap();
     wait_for_removal(Some(false)).await;
     remaining.add_learner(removed_node.id(), "").await.unwrap();
     remaining.promote(removed_node.id()).await.unwrap();
     while removed_node.propose(number(2)).await.is_err() {}
-    removed_node.watch().wait_for(|status| status.removed.is_none()).await.unwrap();
+    removed_node
+        .watch()
+        .wait_for(|status| status.removed.is_none())
+        .await
+        .unwrap();
     // The node is isolated during its second removal.
     cluster.network.isolate(removed_node.id());
     remaining.force_remove(removed_node.id()).await.unwrap();
     // After a timeout the leader stops replicating to a removed member that is unreachable.
     tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(removed_node.status().removed, None, "the isolated node cannot know of its removal");
+    assert_eq!(
+        removed_node.status().removed,
+        None,
+        "the isolated node cannot know of its removal"
+    );
     cluster.network.heal();
     // Another member reports the removal. With Multi-Paxos any member sends chosen entries, so the log entry may arrive first.
     wait_for_removal((E::NAME.0 != "multi-paxos").then_some(true)).await;
@@ -270,21 +357,33 @@ pub(crate) async fn change_after_leader_loss_ends_with_unknown_outcome<E: Engine
     cluster.network.isolate(leader.id());
     let begun = tokio::time::Instant::now();
     let ended = change.await.unwrap();
-    println!("the change ended {} ms after the leader was isolated", begun.elapsed().as_millis());
+    println!(
+        "the change ended {} ms after the leader was isolated",
+        begun.elapsed().as_millis()
+    );
     assert!(
         matches!(ended, Err(Error::OutcomeUnknown { reason }) if reason.contains("check the current members")),
         "{ended:?}"
     );
-    assert_eq!(follower.members().await.unwrap().learners(), [NodeId(4)], "the membership shows the outcome");
+    assert_eq!(
+        follower.members().await.unwrap().learners(),
+        [NodeId(4)],
+        "the membership shows the outcome"
+    );
 }
 
 pub(crate) async fn membership_larger_than_entry_is_refused<E: Engine>() {
-    let config = NodeConfig::default().command_bytes_max(2_000).entry_bytes_max(2_000);
+    let config = NodeConfig::default()
+        .command_bytes_max(2_000)
+        .entry_bytes_max(2_000);
     let node = single_node::<E>(MemoryLog::new(), &config);
     let address = "a".repeat(Membership::ADDRESS_BYTES_MAX - 3);
     let mut added = 0;
     let refused = loop {
-        match node.add_learner(2 + added, format!("{address}{added:03}")).await {
+        match node
+            .add_learner(2 + added, format!("{address}{added:03}"))
+            .await
+        {
             Ok(()) => added += 1,
             refused => break refusal(refused),
         }
@@ -302,10 +401,30 @@ async fn assert_removed_member_fails_requests_at_once<E: Engine>() {
     three.propose(number(0)).await.unwrap();
     one.remove(3).await.unwrap();
     let upto = one.status().commit;
-    let knows_removal = |status: &Status| status.commit >= upto && !status.membership.contains(NodeId(3));
+    let knows_removal =
+        |status: &Status| status.commit >= upto && !status.membership.contains(NodeId(3));
     three.watch().wait_for(knows_removal).await.unwrap();
     let refused = three.propose(number(1)).await.unwrap_err();
-    assert!(matches!(refused, Error::NoLeader { removed: Some(_), .. }), "{refused:?}");
-    assert!(matches!(three.read(|_| ()).await, Err(Error::NoLeader { removed: Some(_), .. })));
-    assert_eq!(three.status().removed, None, "the node may still be added again");
+    assert!(
+        matches!(
+            refused,
+            Error::NoLeader {
+                removed: Some(_),
+                ..
+            }
+        ),
+        "{refused:?}"
+    );
+    assert!(matches!(
+        three.read(|_| ()).await,
+        Err(Error::NoLeader {
+            removed: Some(_),
+            ..
+        })
+    ));
+    assert_eq!(
+        three.status().removed,
+        None,
+        "the node may still be added again"
+    );
 }

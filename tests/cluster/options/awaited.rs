@@ -27,7 +27,11 @@ pub(crate) struct Awaited<T = Sum> {
 impl Awaited {
     /// Creates the state machine. Must be called on the thread of a current-thread runtime.
     pub(crate) fn new() -> Self {
-        Self { inner: Sum::default(), runtime: Handle::current(), runtime_thread: thread::current().id() }
+        Self {
+            inner: Sum::default(),
+            runtime: Handle::current(),
+            runtime_thread: thread::current().id(),
+        }
     }
 }
 
@@ -71,7 +75,11 @@ impl StateMachine for Awaited {
     fn snapshot(&self) -> Self::Snapshot {
         self.stop_time();
         let (runtime, runtime_thread) = (self.runtime.clone(), self.runtime_thread);
-        Awaited { inner: self.inner.snapshot(), runtime, runtime_thread }
+        Awaited {
+            inner: self.inner.snapshot(),
+            runtime,
+            runtime_thread,
+        }
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
@@ -103,7 +111,10 @@ pub(crate) async fn await_apply_threads(node: &Node<Awaited>, interval: Duration
 async fn virtual_time_waits_for_snapshot_threads() {
     let (state, snapshot) = (Awaited::new(), Awaited::new().snapshot());
     let take: Box<dyn FnOnce() + Send> = Box::new(move || drop(state.snapshot()));
-    for work in [take, Box::new(move || snapshot.write_to(&mut io::sink()).unwrap())] {
+    for work in [
+        take,
+        Box::new(move || snapshot.write_to(&mut io::sink()).unwrap()),
+    ] {
         let ((begins, begun), (wake, woken)) = (channel(), tokio::sync::oneshot::channel());
         thread::spawn(move || {
             work();
@@ -112,6 +123,10 @@ async fn virtual_time_waits_for_snapshot_threads() {
             wake.send(()).unwrap();
         });
         begun.recv().unwrap();
-        assert!(tokio::time::timeout(tests::virtual_clock::NEVER, woken).await.is_ok());
+        assert!(
+            tokio::time::timeout(tests::virtual_clock::NEVER, woken)
+                .await
+                .is_ok()
+        );
     }
 }

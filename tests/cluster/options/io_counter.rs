@@ -66,10 +66,22 @@ impl IoCounter {
     /// Returns the counts since the last call.
     pub(crate) fn take(&self) -> Counts {
         let disk = self.disk.counts();
-        let [connections, bytes] = [0, 1].map(|at| self.relays.iter().map(|wire| wire.traffic()[at]).sum());
-        let now = [disk.writes, disk.syncs + disk.folder_syncs, connections, bytes];
+        let [connections, bytes] =
+            [0, 1].map(|at| self.relays.iter().map(|wire| wire.traffic()[at]).sum());
+        let now = [
+            disk.writes,
+            disk.syncs + disk.folder_syncs,
+            connections,
+            bytes,
+        ];
         let before = std::mem::replace(&mut *self.taken.lock().expect("nobody has panicked"), now);
         let [writes, syncs, connections, bytes] = std::array::from_fn(|at| now[at] - before[at]);
-        Counts { writes, syncs, frames: self.frames.swap(0, Relaxed), bytes, connections }
+        Counts {
+            writes,
+            syncs,
+            frames: self.frames.swap(0, Relaxed),
+            bytes,
+            connections,
+        }
     }
 }

@@ -58,17 +58,33 @@ impl<'a> Trial<'a> {
                 frames.fetch_add(1, Relaxed);
             };
             // Virtual time would not wait for the log's threads.
-            let config = FileLogConfig::default().inline(true).segment_bytes(SEGMENT_BYTES);
-            let log = FileLog::open_in_with_config(disk.folder(id.to_string()), config).expect("a new log");
+            let config = FileLogConfig::default()
+                .inline(true)
+                .segment_bytes(SEGMENT_BYTES);
+            let log = FileLog::open_in_with_config(disk.folder(id.to_string()), config)
+                .expect("a new log");
             setup
                 .builder_on(id, Awaited::new(), Watched(log, count_write))
                 .transport(Watched(setup.network.transport(id), count_frame))
                 .clock(clock.clone())
                 .engine_options(engine.clone())
-                .config(setup.config.clone().apply_on(Some(ApplyOn::Inline)).seed(Some(id)))
+                .config(
+                    setup
+                        .config
+                        .clone()
+                        .apply_on(Some(ApplyOn::Inline))
+                        .seed(Some(id)),
+                )
         });
         let cluster = cluster.map_err(|error| format!("the node does not start: {error}"))?;
-        Ok(Self { options, cluster, disk, writes, frames, written: 0 })
+        Ok(Self {
+            options,
+            cluster,
+            disk,
+            writes,
+            frames,
+            written: 0,
+        })
     }
 
     /// Proposes `writes` commands round-robin, and checks the responses.
@@ -104,8 +120,12 @@ impl<'a> Trial<'a> {
                         _ => node.remove(old).await,
                     }
                 };
-                let ended = timeout(NEVER, change).await.map_err(|_| format!("{step} times out"))?;
-                error_text = ended.err().map_or_else(String::new, |error| error.to_string());
+                let ended = timeout(NEVER, change)
+                    .await
+                    .map_err(|_| format!("{step} times out"))?;
+                error_text = ended
+                    .err()
+                    .map_or_else(String::new, |error| error.to_string());
                 // If the first outcome was unknown, the repeated request may be refused because there is nothing left to do.
                 if error_text.is_empty() || error_text.contains("there is nothing to remove") {
                     error_text.clear();
@@ -152,7 +172,12 @@ impl<'a> Trial<'a> {
                 "{writes} writes, {syncs} syncs and {frames} frames within {idle_time:?} without requests"
             ));
         }
-        match self.cluster.nodes().iter().find_map(|node| node.status().stopped.clone()) {
+        match self
+            .cluster
+            .nodes()
+            .iter()
+            .find_map(|node| node.status().stopped.clone())
+        {
             Some(cause) => Err(format!("a node has stopped: {cause}")),
             None => Ok(()),
         }
@@ -177,7 +202,11 @@ async fn check_cluster<E: Engine>(options: &NodeConfig, engine: &E::Options) -> 
 #[allow(unused_variables, reason = "not every engine is compiled in")]
 fn choose_for<E: Engine>(choose: Choose<'_>) -> E::Options {
     let choose = &mut |option: &'static str, range| {
-        if option.ends_with("_quorum") { None } else { choose(option, range) }
+        if option.ends_with("_quorum") {
+            None
+        } else {
+            choose(option, range)
+        }
     };
     let mut options = E::Options::default();
     let any: &mut dyn Any = &mut options;
@@ -195,9 +224,18 @@ fn choose_for<E: Engine>(choose: Choose<'_>) -> E::Options {
 /// Runs [`check_cluster`] in virtual time, and returns a description of the failure, if any.
 fn problem<E: Engine>(what: &str, options: &NodeConfig, engine: &E::Options) -> Option<String> {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_all().start_paused(true).build().expect("a runtime");
-    let problem = runtime.block_on(check_cluster::<E>(options, engine)).err()?;
-    Some(format!("{}, {what}: {problem}; with {options:?} and {engine:?}", E::NAME))
+    let runtime = runtime
+        .enable_all()
+        .start_paused(true)
+        .build()
+        .expect("a runtime");
+    let problem = runtime
+        .block_on(check_cluster::<E>(options, engine))
+        .err()?;
+    Some(format!(
+        "{}, {what}: {problem}; with {options:?} and {engine:?}",
+        E::NAME
+    ))
 }
 
 const FRAME_BYTES_MAX: usize = 16 << 20;
@@ -208,16 +246,26 @@ const RANDOM_WINDOW_MAX: u128 = 20_000;
 /// Sets 1 option at a time to each bound of its range. Skips values that conflict with the defaults of other options.
 pub(crate) fn cluster_with_options_at_range_bounds_works<E: Engine>() {
     let names = names(&mut |choose| {
-        let _ = (NodeConfig::default().choose(choose), choose_for::<E>(choose));
+        let _ = (
+            NodeConfig::default().choose(choose),
+            choose_for::<E>(choose),
+        );
     });
     assert!(names.len() > 20, "{names:?}");
     let mut problems = Vec::new();
     for name in names {
         for (end, at) in ENDS.into_iter().zip(0..) {
             let mut choose = |option, range| (option == name).then(|| ends(option, &range)[at]);
-            let (options, engine) = (NodeConfig::default().choose(&mut choose), choose_for::<E>(&mut choose));
+            let (options, engine) = (
+                NodeConfig::default().choose(&mut choose),
+                choose_for::<E>(&mut choose),
+            );
             if options.check_with_transport(FRAME_BYTES_MAX).is_ok() {
-                problems.extend(problem::<E>(&format!("{name} at its {end}"), &options, &engine));
+                problems.extend(problem::<E>(
+                    &format!("{name} at its {end}"),
+                    &options,
+                    &engine,
+                ));
             }
         }
     }
@@ -231,10 +279,19 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
         let mut random = Random::new(seed);
         let (mut options, engine) = loop {
             let mut choose = |option, range| {
-                let value = random.one_in(4).then(|| drawn(&mut random, option, &range))?;
-                Some(if option == "window_entries_max" { value.min(RANDOM_WINDOW_MAX) } else { value })
+                let value = random
+                    .one_in(4)
+                    .then(|| drawn(&mut random, option, &range))?;
+                Some(if option == "window_entries_max" {
+                    value.min(RANDOM_WINDOW_MAX)
+                } else {
+                    value
+                })
             };
-            let (options, engine) = (NodeConfig::default().choose(&mut choose), choose_for::<E>(&mut choose));
+            let (options, engine) = (
+                NodeConfig::default().choose(&mut choose),
+                choose_for::<E>(&mut choose),
+            );
             if options.check_with_transport(FRAME_BYTES_MAX).is_ok() {
                 break (options, engine);
             }
@@ -251,6 +308,10 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
 /// Returns the error with which a node refuses to start with these options.
 #[cfg(all(feature = "raft", feature = "multi-paxos"))]
 pub(crate) fn refusal<E: Engine>(options: NodeConfig, engine: E::Options) -> String {
-    let node = tests::lone_node("options", Awaited::new()).engine::<E>().engine_options(engine);
-    node.config(options).start().map_or_else(|error| error.to_string(), |_| "the node starts".to_owned())
+    let node = tests::lone_node("options", Awaited::new())
+        .engine::<E>()
+        .engine_options(engine);
+    node.config(options)
+        .start()
+        .map_or_else(|error| error.to_string(), |_| "the node starts".to_owned())
 }

@@ -8,7 +8,9 @@ mod members;
 mod served;
 mod values;
 
-use members::{cluster_with_options_at_range_bounds_works, cluster_with_random_valid_options_works};
+use members::{
+    cluster_with_options_at_range_bounds_works, cluster_with_random_valid_options_works,
+};
 
 tests::on_every_engine! { tests::each:
     #[ignore = "takes long"] cluster_with_options_at_range_bounds_works,
@@ -31,12 +33,30 @@ async fn option_out_of_range_prevents_start() {
     let of_paxos = |config| refusal::<MultiPaxos>(NodeConfig::default(), config);
     let never = NodeConfig::default().change_deadline(Duration::ZERO);
     for (option, refused) in [
-        ("catch_up_timeout", of_raft(RaftConfig::default().catch_up_timeout(too_short))),
-        ("catch_up_timeout", of_paxos(MultiPaxosConfig::default().catch_up_timeout(too_short))),
-        ("window_entries_max", of_paxos(MultiPaxosConfig::default().window_entries_max(u64::MAX))),
-        ("change_deadline", refusal::<Raft>(never.clone(), RaftConfig::default())),
-        ("change_deadline", refusal::<MultiPaxos>(never, MultiPaxosConfig::default())),
+        (
+            "catch_up_timeout",
+            of_raft(RaftConfig::default().catch_up_timeout(too_short)),
+        ),
+        (
+            "catch_up_timeout",
+            of_paxos(MultiPaxosConfig::default().catch_up_timeout(too_short)),
+        ),
+        (
+            "window_entries_max",
+            of_paxos(MultiPaxosConfig::default().window_entries_max(u64::MAX)),
+        ),
+        (
+            "change_deadline",
+            refusal::<Raft>(never.clone(), RaftConfig::default()),
+        ),
+        (
+            "change_deadline",
+            refusal::<MultiPaxos>(never, MultiPaxosConfig::default()),
+        ),
     ] {
-        assert!(refused.contains(&format!("{option} is ")) && refused.contains("; it may be "), "{refused}");
+        assert!(
+            refused.contains(&format!("{option} is ")) && refused.contains("; it may be "),
+            "{refused}"
+        );
     }
 }

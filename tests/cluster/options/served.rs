@@ -76,11 +76,20 @@ fn ends_of(option: &str, range: &RangeInclusive<u128>) -> Vec<u128> {
 fn variants<T: Default>(set: impl Fn(T, Choose<'_>) -> T) -> Vec<(String, T)> {
     let mut all = Vec::new();
     let _ = set(T::default(), &mut |option, range| {
-        all.extend(ends_of(option, &range).into_iter().map(|value| (option, value)));
+        all.extend(
+            ends_of(option, &range)
+                .into_iter()
+                .map(|value| (option, value)),
+        );
         None
     });
     let chosen = all.into_iter().map(|(name, value)| {
-        (format!("{name} of {value}"), set(T::default(), &mut |option, _| (option == name).then_some(value)))
+        (
+            format!("{name} of {value}"),
+            set(T::default(), &mut |option, _| {
+                (option == name).then_some(value)
+            }),
+        )
     });
     chosen.collect()
 }
@@ -95,16 +104,22 @@ const HEARTBEAT: Duration = Duration::from_millis(200);
 async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
     let network = TcpNetwork::new(1..=MEMBERS);
     let mut io_counter = IoCounter::new();
-    let peers: Peers = (1..=MEMBERS).map(|id| (id, io_counter.relay(network.address(id)))).collect();
-    let setup =
-        ClusterSetup::<E>::new("options", 1..=MEMBERS).config(NodeConfig::default().heartbeat(HEARTBEAT));
+    let peers: Peers = (1..=MEMBERS)
+        .map(|id| (id, io_counter.relay(network.address(id))))
+        .collect();
+    let setup = ClusterSetup::<E>::new("options", 1..=MEMBERS)
+        .config(NodeConfig::default().heartbeat(HEARTBEAT));
     let mut nodes = Vec::new();
     for id in 1..=MEMBERS {
         let log = FileLog::open_in_with_config(io_counter.directory(&id.to_string()), configs.log);
         let log = log.map_err(|error| format!("the log does not open: {error}"))?;
-        let transport = network.listen(id).with_peers(id, &peers).with_config(configs.tcp.clone());
-        let builder =
-            setup.builder_on(id, ByteCounter::default(), log).transport(io_counter.transport(transport));
+        let transport = network
+            .listen(id)
+            .with_peers(id, &peers)
+            .with_config(configs.tcp.clone());
+        let builder = setup
+            .builder_on(id, ByteCounter::default(), log)
+            .transport(io_counter.transport(transport));
         nodes.push(match builder.start() {
             Ok(node) => node,
             Err(error) if error.to_string().contains("frame") => return Ok(()),
@@ -117,10 +132,17 @@ async fn check_cluster<E: Engine>(configs: &Configs) -> Result<(), String> {
             sleep(HEARTBEAT).await;
         }
     }
-    let ports = nodes.iter().map(|node| configs.port.clone().open("127.0.0.1:0", node.clone()));
-    let ports = try_join_all(ports).await.map_err(|error| format!("no port opens: {error}"))?;
+    let ports = nodes
+        .iter()
+        .map(|node| configs.port.clone().open("127.0.0.1:0", node.clone()));
+    let ports = try_join_all(ports)
+        .await
+        .map_err(|error| format!("no port opens: {error}"))?;
     let addresses = (1_u64..).zip(ports.iter().map(|port| io_counter.relay(port.local_addr())));
-    let client = Client::with_config(Remote::members("options", addresses), configs.client.clone());
+    let client = Client::with_config(
+        Remote::members("options", addresses),
+        configs.client.clone(),
+    );
     let served = match serves(&client).await {
         Ok(()) => check_idle(&io_counter).await,
         failed => failed,
@@ -136,9 +158,16 @@ async fn serves(client: &Client<ByteCounter>) -> Result<(), String> {
         answered.map_err(|error| format!("a command fails: {error}"))?;
     }
     let expected = COMMANDS.iter().sum::<usize>() as u64;
-    let answer = client.query(&100_000).await.map_err(|error| format!("a query fails: {error}"))?;
+    let answer = client
+        .query(&100_000)
+        .await
+        .map_err(|error| format!("a query fails: {error}"))?;
     if (answer.0, answer.1.len()) != (expected, 100_000) {
-        return Err(format!("{} instead of {expected}, and {} bytes", answer.0, answer.1.len()));
+        return Err(format!(
+            "{} instead of {expected}, and {} bytes",
+            answer.0,
+            answer.1.len()
+        ));
     }
     Ok(())
 }
@@ -155,23 +184,35 @@ const IDLE_ATTEMPTS_MAX: usize = 30;
 /// Checks that disks and sockets are nearly idle without requests, while the client stays connected.
 async fn check_idle(io_counter: &IoCounter) -> Result<(), String> {
     let mut counts = io_counter.take();
-    let seen = [counts.writes, counts.syncs, counts.frames, counts.bytes, counts.connections];
-    assert!(!seen.contains(&0), "a counter was never incremented: {counts:?}");
+    let seen = [
+        counts.writes,
+        counts.syncs,
+        counts.frames,
+        counts.bytes,
+        counts.connections,
+    ];
+    assert!(
+        !seen.contains(&0),
+        "a counter was never incremented: {counts:?}"
+    );
     for _ in 0..IDLE_ATTEMPTS_MAX {
         let begun = Instant::now();
         sleep(Duration::from_secs(1)).await;
         counts = io_counter.take();
         let idle_time = begun.elapsed();
         let idle_max = IDLE_OPERATIONS_PER_SECOND * idle_time.as_secs();
-        let frames_max =
-            idle_max + ((idle_time.as_nanos() / HEARTBEAT.as_nanos()) as u64 + 1) * FRAMES_PER_HEARTBEAT;
+        let frames_max = idle_max
+            + ((idle_time.as_nanos() / HEARTBEAT.as_nanos()) as u64 + 1) * FRAMES_PER_HEARTBEAT;
         let disks_idle = counts.writes <= idle_max && counts.syncs <= idle_max;
-        let sockets_idle = counts.frames <= frames_max && counts.bytes <= frames_max * FRAME_BYTES_MAX;
+        let sockets_idle =
+            counts.frames <= frames_max && counts.bytes <= frames_max * FRAME_BYTES_MAX;
         if disks_idle && sockets_idle && counts.connections == 0 {
             return Ok(());
         }
     }
-    Err(format!("the cluster does not become idle: {counts:?} in the last of {IDLE_ATTEMPTS_MAX} seconds"))
+    Err(format!(
+        "the cluster does not become idle: {counts:?} in the last of {IDLE_ATTEMPTS_MAX} seconds"
+    ))
 }
 
 /// The clusters share a thread. Their heartbeats must not saturate that thread on a busy machine.
@@ -180,26 +221,61 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Each cluster varies 2 options: 1 of the transport or the log, and 1 of the client or its listener.
 fn clients_with_options_at_range_bounds_are_served<E: Engine>() {
-    let clients = variants(|(port, client): (ClientListenerConfig, ClientConfig), choose| {
-        (port.choose(choose), client.choose(choose))
-    });
+    let clients = variants(
+        |(port, client): (ClientListenerConfig, ClientConfig), choose| {
+            (port.choose(choose), client.choose(choose))
+        },
+    );
     let members = variants(|(tcp, log): (TcpConfig, FileLogConfig), choose| {
-        (tcp.choose(choose), log.segment_bytes(SEGMENT_BYTES_MAX as u64).choose(choose))
+        (
+            tcp.choose(choose),
+            log.segment_bytes(SEGMENT_BYTES_MAX as u64).choose(choose),
+        )
     });
-    let members: Vec<_> = members.into_iter().filter(|(_, (tcp, _))| tcp.check().is_ok()).collect();
-    assert!(clients.len() > 15 && members.len() > 25, "{} and {}", clients.len(), members.len());
+    let members: Vec<_> = members
+        .into_iter()
+        .filter(|(_, (tcp, _))| tcp.check().is_ok())
+        .collect();
+    assert!(
+        clients.len() > 15 && members.len() > 25,
+        "{} and {}",
+        clients.len(),
+        members.len()
+    );
     let count = clients.len().max(members.len());
-    let pairs = clients.into_iter().cycle().zip(members.into_iter().cycle()).take(count);
+    let pairs = clients
+        .into_iter()
+        .cycle()
+        .zip(members.into_iter().cycle())
+        .take(count);
     let permits = &Semaphore::new(AT_ONCE_MAX);
-    let tries = pairs.map(|((of_client, (port, client)), (of_member, (tcp, log)))| async move {
-        let configs = Configs { tcp, log, port, client };
-        let _permit = permits.acquire().await;
-        let ended = timeout(TIMEOUT, check_cluster::<E>(&configs)).await;
-        let problem = ended.unwrap_or_else(|_| Err("the check times out".to_owned())).err()?;
-        Some(format!("{of_client}, {of_member}: {problem}; with {configs:?}"))
-    });
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let problems: Vec<_> = runtime.block_on(join_all(tries)).into_iter().flatten().collect();
+    let tries = pairs.map(
+        |((of_client, (port, client)), (of_member, (tcp, log)))| async move {
+            let configs = Configs {
+                tcp,
+                log,
+                port,
+                client,
+            };
+            let _permit = permits.acquire().await;
+            let ended = timeout(TIMEOUT, check_cluster::<E>(&configs)).await;
+            let problem = ended
+                .unwrap_or_else(|_| Err("the check times out".to_owned()))
+                .err()?;
+            Some(format!(
+                "{of_client}, {of_member}: {problem}; with {configs:?}"
+            ))
+        },
+    );
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .expect("a runtime");
+    let problems: Vec<_> = runtime
+        .block_on(join_all(tries))
+        .into_iter()
+        .flatten()
+        .collect();
     assert_none(&problems);
 }
 

@@ -17,7 +17,11 @@ pub(crate) const ENDS: [&str; 3] = ["minimum", "minimum plus 1", "maximum"];
 /// Returns the minimum, the minimum plus 1 (0 often means "never"), and the maximum. [`WAIT_MAX`] caps the timing options.
 pub(crate) fn ends(option: &str, range: &RangeInclusive<u128>) -> [u128; 3] {
     let is_wait = ["heartbeat", "election_timeout_min", "election_timeout_max"].contains(&option);
-    let maximum = if is_wait { WAIT_MAX.as_nanos().min(*range.end()) } else { *range.end() };
+    let maximum = if is_wait {
+        WAIT_MAX.as_nanos().min(*range.end())
+    } else {
+        *range.end()
+    };
     [*range.start(), range.start() + 1, maximum]
 }
 
@@ -29,7 +33,9 @@ pub(crate) fn drawn(random: &mut Random, option: &str, range: &RangeInclusive<u1
         // Each order of magnitude is equally likely.
         _ => {
             let bits = u128::BITS - (maximum - minimum).leading_zeros();
-            let upto = 1_u128.checked_shl(random.below(u64::from(bits) + 1) as u32).unwrap_or(u128::MAX);
+            let upto = 1_u128
+                .checked_shl(random.below(u64::from(bits) + 1) as u32)
+                .unwrap_or(u128::MAX);
             minimum + u128::from(random.below(u64::MAX)) % upto.min(maximum - minimum).max(1)
         }
     }
@@ -49,11 +55,18 @@ const SEEDS: u64 = 25;
 
 /// Returns [`SEEDS`] seeds, and more until `QUORATE_SECONDS` have passed.
 pub(crate) fn seeds() -> impl Iterator<Item = u64> {
-    let seconds = std::env::var("QUORATE_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
+    let seconds = std::env::var("QUORATE_SECONDS")
+        .ok()
+        .and_then(|seconds| seconds.parse().ok());
     let (begun, time) = (Instant::now(), Duration::from_secs(seconds.unwrap_or(0)));
     (0..).take_while(move |seed| *seed < SEEDS || begun.elapsed() < time)
 }
 
 pub(crate) fn assert_none(problems: &[String]) {
-    assert!(problems.is_empty(), "{} problems:\n{}", problems.len(), problems.join("\n"));
+    assert!(
+        problems.is_empty(),
+        "{} problems:\n{}",
+        problems.len(),
+        problems.join("\n")
+    );
 }

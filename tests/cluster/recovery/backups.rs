@@ -12,7 +12,9 @@ use quorate::local::MemoryLog;
 use quorate::machine::{Failure, LogTime, Payload, SerdeSnapshot};
 use quorate::runtime::SessionAnswer;
 use quorate::storage::{LogStorage, SessionOp, StorageError};
-use quorate::{ApplyContext, Error, FileLog, NodeConfig, NodeId, StateMachine, snapshot_with_serde};
+use quorate::{
+    ApplyContext, Error, FileLog, NodeConfig, NodeId, StateMachine, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 use tests::wait::eventually;
 use tests::watched::Watched;
@@ -25,7 +27,10 @@ use crate::harness::ledger::{Ledger, in_memory, ledgers, number};
 const NEW: &str = "ledger-anew";
 
 fn new_cluster(members: &[u64]) -> NewCluster {
-    NewCluster { name: NEW.to_owned(), members: members.iter().copied().map(NodeId).collect() }
+    NewCluster {
+        name: NEW.to_owned(),
+        members: members.iter().copied().map(NodeId).collect(),
+    }
 }
 
 /// Restores `backup` into `log`, for the only member of a new cluster.
@@ -52,7 +57,9 @@ async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> V
     for id in [1, 2, 3] {
         let (from, to) = (Cursor::new(backup.to_vec()), (NodeId(id), setup.log(id)));
         let new = new_cluster(&[1, 2, 3]);
-        let machine = restore_backup::<E, _>("ledger", from, &new, to, Ledger::default()).await.unwrap();
+        let machine = restore_backup::<E, _>("ledger", from, &new, to, Ledger::default())
+            .await
+            .unwrap();
         assert!(!machine.0.is_empty());
     }
     let nodes: [_; 3] = setup.start(Ledger::default).into_nodes();
@@ -60,23 +67,50 @@ async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> V
     // A client that missed the response to its last command retries the command.
     let (op, command) = retried;
     let again = nodes[1].propose_in_session(op, command).await.unwrap().1;
-    assert!(matches!(again, SessionAnswer::Answered(answer) if u64::decode(answer.clone()) == Ok(1)));
+    assert!(
+        matches!(again, SessionAnswer::Answered(answer) if u64::decode(answer.clone()) == Ok(1))
+    );
     for node in &nodes {
-        assert_eq!(node.read(|ledger| ledger.0.clone()).await, Ok(restored_state.clone()));
+        assert_eq!(
+            node.read(|ledger| ledger.0.clone()).await,
+            Ok(restored_state.clone())
+        );
     }
-    assert_eq!(nodes[2].propose(number(7)).await, Ok(restored_state.len() as u64 + 1));
+    assert_eq!(
+        nodes[2].propose(number(7)).await,
+        Ok(restored_state.len() as u64 + 1)
+    );
     stop(nodes).await;
     restored_state
 }
 
 pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());
-    let (_, session) =
-        nodes[0].propose_in_session(SessionOp::Open { idle_max_ms: 3_600_000 }, Bytes::new()).await.unwrap();
-    let SessionAnswer::Opened(session) = session else { panic!("{session:?} instead of a session") };
+    let (_, session) = nodes[0]
+        .propose_in_session(
+            SessionOp::Open {
+                idle_max_ms: 3_600_000,
+            },
+            Bytes::new(),
+        )
+        .await
+        .unwrap();
+    let SessionAnswer::Opened(session) = session else {
+        panic!("{session:?} instead of a session")
+    };
     let command = number(0).into_bytes().unwrap();
-    let retried = (SessionOp::Command { session, sequence: 1, acknowledged: 1 }, command);
-    nodes[0].propose_in_session(retried.0, retried.1.clone()).await.unwrap();
+    let retried = (
+        SessionOp::Command {
+            session,
+            sequence: 1,
+            acknowledged: 1,
+        },
+        command,
+    );
+    nodes[0]
+        .propose_in_session(retried.0, retried.1.clone())
+        .await
+        .unwrap();
     let writer = nodes[0].clone();
     let (progress, mut answered) = tokio::sync::watch::channel(0);
     let writing = tokio::spawn(async move {
@@ -91,13 +125,22 @@ pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engin
     let before = *answered.borrow();
     let mut backup = Vec::new();
     let info = nodes[1].backup(&mut backup).await.unwrap();
-    answered.wait_for(|count| *count > before + 50).await.expect("writes continue");
+    answered
+        .wait_for(|count| *count > before + 50)
+        .await
+        .expect("writes continue");
     drop(answered);
     writing.await.unwrap();
     stop(nodes).await;
 
-    assert_eq!((info.cluster.as_str(), &*info.engine), ("ledger", E::NAME.0));
-    assert!(info.log_time > LogTime::ZERO && info.taken_at >= info.log_time, "{info}");
+    assert_eq!(
+        (info.cluster.as_str(), &*info.engine),
+        ("ledger", E::NAME.0)
+    );
+    assert!(
+        info.log_time > LogTime::ZERO && info.taken_at >= info.log_time,
+        "{info}"
+    );
     assert_eq!(BackupInfo::read(&*backup).await.unwrap(), info);
     let mut restored_state = Vec::new();
     #[cfg(feature = "raft")]
@@ -112,7 +155,10 @@ pub(crate) async fn backup_under_load_restores_completely_on_any_engine<E: Engin
             "{} of more than {before} are there",
             restored_state.len()
         );
-        assert_eq!(restored_state, (0..restored_state.len() as u64).collect::<Vec<_>>());
+        assert_eq!(
+            restored_state,
+            (0..restored_state.len() as u64).collect::<Vec<_>>()
+        );
     }
 }
 
@@ -131,8 +177,13 @@ pub(crate) async fn slow_backup_survives_newer_snapshot_and_shutdown<E: Engine>(
         reader.read_exact(&mut backup).await.unwrap();
         nodes[0].propose(number(0)).await.unwrap();
         // Sessions come first in a snapshot, so a new session shifts every byte of the next snapshot.
-        let open = SessionOp::Open { idle_max_ms: 3_600_000 };
-        nodes[0].propose_in_session(open, Bytes::new()).await.unwrap();
+        let open = SessionOp::Open {
+            idle_max_ms: 3_600_000,
+        };
+        nodes[0]
+            .propose_in_session(open, Bytes::new())
+            .await
+            .unwrap();
         nodes[0].take_snapshot().await.unwrap();
         // Read half of the backup before the node stops.
         backup.resize(3 << 19, 0);
@@ -162,7 +213,10 @@ pub(crate) async fn local_backup_without_leader_succeeds<E: Engine>() {
     nodes[2].shutdown().await;
     let mut backup = Vec::new();
     let refused = nodes[0].backup(&mut backup).await;
-    assert!(matches!(refused, Err(Error::NoLeader { .. })) && backup.is_empty(), "{refused:?}");
+    assert!(
+        matches!(refused, Err(Error::NoLeader { .. })) && backup.is_empty(),
+        "{refused:?}"
+    );
     nodes[0].backup_local(&mut backup).await.unwrap();
     let state = restore::<E>(&backup, MemoryLog::new()).await;
     assert_eq!(state.unwrap().0, (0..20).collect::<Vec<_>>());
@@ -176,7 +230,10 @@ pub(crate) async fn restore_cancelled_leaves_log_empty<E: Engine>() {
     sender.write_all(&backup[..backup.len() - 1]).await.unwrap();
     let to = (NodeId(1), FileLog::open(dir.path()).unwrap());
     let restoring = restore_backup::<E, _>("ledger", stalled, &new, to, Ledger::default());
-    timeout(Duration::from_millis(300), restoring).await.err().expect("the last byte does not come");
+    timeout(Duration::from_millis(300), restoring)
+        .await
+        .err()
+        .expect("the last byte does not come");
     // The directory is unlocked shortly afterwards, although the connection is still open.
     let unlocked = async || match FileLog::open(dir.path()) {
         Err(StorageError::Locked { .. }) => None,
@@ -240,9 +297,13 @@ pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() 
     ) -> String {
         let dir = tempfile::tempdir().unwrap();
         let log = || FileLog::open(dir.path()).unwrap();
-        let new = NewCluster { name: new.to_owned(), members: vec![NodeId(1)] };
+        let new = NewCluster {
+            name: new.to_owned(),
+            members: vec![NodeId(1)],
+        };
         let from = Cursor::new(backup.to_vec());
-        let restored = restore_backup::<E, _>(cluster, from, &new, (NodeId(1), log()), S::default()).await;
+        let restored =
+            restore_backup::<E, _>(cluster, from, &new, (NodeId(1), log()), S::default()).await;
         let error = restored.err().expect("the backup does not match");
         // The restore wrote nothing, so the directory can be reused for the right backup.
         assert!(log().snapshots().latest().await.unwrap().is_none());
@@ -250,7 +311,10 @@ pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() 
     }
     let mut backup = backup_of::<E>((0..20).map(|count| count << 40)).await;
     let message = refused::<E, Ledger>("bills", NEW, &backup).await;
-    assert!(message.contains("of cluster ledger, not of bills"), "{message}");
+    assert!(
+        message.contains("of cluster ledger, not of bills"),
+        "{message}"
+    );
     let message = refused::<E, Ledger>("ledger", "ledger", &backup).await;
     assert!(message.contains("needs another name"), "{message}");
     let message = refused::<E, StringCommands>("ledger", NEW, &backup).await;
@@ -260,12 +324,16 @@ pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() 
     );
     let message = refused::<E, Names>("ledger", NEW, &backup).await;
     assert!(
-        message.contains("Names cannot begin with the state that") && message.contains("Ledger had"),
+        message.contains("Names cannot begin with the state that")
+            && message.contains("Ledger had"),
         "{message}"
     );
     let last = backup.len() - 1;
     let message = refused::<E, Ledger>("ledger", NEW, &backup[..last]).await;
-    assert!(message.contains(&format!("cut off after {last} bytes")), "{message}");
+    assert!(
+        message.contains(&format!("cut off after {last} bytes")),
+        "{message}"
+    );
     backup[last - 6] ^= 1;
     let message = refused::<E, Ledger>("ledger", NEW, &backup).await;
     assert!(message.contains("damaged between byte"), "{message}");
@@ -275,7 +343,9 @@ pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() 
     assert!(message.contains("something else follows"), "{message}");
     backup.pop();
     let dir = tempfile::tempdir().unwrap();
-    restore::<E>(&backup, FileLog::open(dir.path()).unwrap()).await.unwrap();
+    restore::<E>(&backup, FileLog::open(dir.path()).unwrap())
+        .await
+        .unwrap();
     let twice = restore::<E>(&backup, FileLog::open(dir.path()).unwrap()).await;
     assert!(twice.err().unwrap().to_string().contains("not empty"));
 }
@@ -293,11 +363,24 @@ pub(crate) async fn restore_over_interrupted_restore_is_refused<E: Engine>() {
     // Simulate a crash after the snapshot is stored and before the log records the snapshot.
     let dies = |_: &_| {
         let source = Arc::new(io::Error::other("the machine dies"));
-        Err(StorageError::Io { what: "cannot write", path: "log".into(), source })
+        Err(StorageError::Io {
+            what: "cannot write",
+            path: "log".into(),
+            source,
+        })
     };
     let ended = restore::<E>(&newer, Watched(log(), dies)).await;
-    assert!(ended.err().unwrap().to_string().contains("the machine dies"));
+    assert!(
+        ended
+            .err()
+            .unwrap()
+            .to_string()
+            .contains("the machine dies")
+    );
     let refused = restore::<E>(&older, log()).await;
-    let refused = refused.err().expect("the node would start with the newer state").to_string();
+    let refused = refused
+        .err()
+        .expect("the node would start with the newer state")
+        .to_string();
     assert!(refused.contains("it is not empty"), "{refused}");
 }

@@ -14,7 +14,10 @@ use tokio::runtime::Runtime;
 async fn recover(destination: &Path) -> Result<(), OfflineError> {
     let root = tempfile::tempdir().unwrap();
     let log = root.path().join("log");
-    let node = lone_node("old", Sum::default()).storage(FileLog::open(&log).unwrap()).start().unwrap();
+    let node = lone_node("old", Sum::default())
+        .storage(FileLog::open(&log).unwrap())
+        .start()
+        .unwrap();
     node.propose(1).await.unwrap();
     node.shutdown().await;
 
@@ -27,7 +30,9 @@ async fn recover(destination: &Path) -> Result<(), OfflineError> {
     let member = NewMember::new("new", NodeId(1), [], root.path().join("new"));
     let store = survivor.log().store().to_string();
     let copy = DatabaseCopy::new(state, destination);
-    survivor.unsafe_bootstrap_deferred(&member, &store, Some(&copy)).await
+    survivor
+        .unsafe_bootstrap_deferred(&member, &store, Some(&copy))
+        .await
 }
 
 #[test]

@@ -20,7 +20,11 @@ fn start<E: Engine>(setup: &ClusterSetup<E, FileLog>) -> [Node<Ledger>; 3] {
 async fn write_and_stop(nodes: [Node<Ledger>; 3], numbers: std::ops::Range<u64>) -> Index {
     let mut last = Index::ZERO;
     for count in numbers {
-        last = nodes[count as usize % 3].propose_indexed(number(count)).await.unwrap().0;
+        last = nodes[count as usize % 3]
+            .propose_indexed(number(count))
+            .await
+            .unwrap()
+            .0;
     }
     nodes[0].read(|_| ()).await.unwrap();
     assert!(nodes[0].take_snapshot().await.unwrap() >= last);
@@ -34,9 +38,12 @@ async fn migrate_all<Old: Engine, New: Engine>(
 ) -> Index {
     let mut covered = Index::ZERO;
     for member in 1..=3_u64 {
-        let moved =
-            change_engine::<Old, New>("ledger", (1.into(), from.log(1)), (member.into(), to.log(member)))
-                .await;
+        let moved = change_engine::<Old, New>(
+            "ledger",
+            (1.into(), from.log(1)),
+            (member.into(), to.log(member)),
+        )
+        .await;
         covered = moved.unwrap();
     }
     covered
@@ -76,17 +83,30 @@ async fn change_engine_to_multi_paxos_and_back_keeps_data() {
 
 #[tokio::test]
 async fn auto_engine_on_existing_log_keeps_its_engine() {
-    assert_ne!(DefaultEngine::NAME, Raft::NAME, "the test needs another default engine than Raft");
+    assert_ne!(
+        DefaultEngine::NAME,
+        Raft::NAME,
+        "the test needs another default engine than Raft"
+    );
     let setup = on_files::<Raft>();
     write_and_stop(start(&setup), 0..10).await;
     let start = |id, directory: &str| {
-        setup.builder_on(id, Ledger::default(), setup.log(directory)).engine::<AutoEngine>().start()
+        setup
+            .builder_on(id, Ledger::default(), setup.log(directory))
+            .engine::<AutoEngine>()
+            .start()
     };
     let nodes = [1, 2, 3].map(|id| start(id, &id.to_string()).unwrap());
-    nodes.iter().for_each(|node| assert_eq!(node.status().engine, Raft::NAME));
+    nodes
+        .iter()
+        .for_each(|node| assert_eq!(node.status().engine, Raft::NAME));
     assert_all_contain(&nodes, 10).await;
     let new = start(1, "new").unwrap();
-    assert_eq!(new.status().engine, DefaultEngine::NAME, "a new log is the default engine's");
+    assert_eq!(
+        new.status().engine,
+        DefaultEngine::NAME,
+        "a new log is the default engine's"
+    );
 }
 
 #[tokio::test]
@@ -99,11 +119,16 @@ async fn change_engine_on_unsuitable_log_fails_with_reason() {
     let wrong = change_engine::<MultiPaxos, Raft>("ledger", (1.into(), raft.log(1)), new).await;
     assert!(message(wrong.unwrap_err()).contains("belongs to engine raft, not multi-paxos"));
     let new = (1.into(), paxos.log(1));
-    let nothing = change_engine::<Raft, MultiPaxos>("ledger", (1.into(), raft.log("empty")), new).await;
+    let nothing =
+        change_engine::<Raft, MultiPaxos>("ledger", (1.into(), raft.log("empty")), new).await;
     assert!(message(nothing.unwrap_err()).contains("no snapshot"));
     for expected in [true, false] {
         let (old, new) = ((1.into(), raft.log(1)), (1.into(), paxos.log(1)));
         let moved = change_engine::<Raft, MultiPaxos>("ledger", old, new).await;
-        assert_eq!(moved.is_ok(), expected, "{moved:?}: a log that is not empty is left alone");
+        assert_eq!(
+            moved.is_ok(),
+            expected,
+            "{moved:?}: a log that is not empty is left alone"
+        );
     }
 }

@@ -19,7 +19,10 @@ use crate::harness::ledger::{Ledger, in_memory, ledgers, number};
 
 /// Starts node `id` on the log in `directory`.
 fn start<E: Engine>(setup: &ClusterSetup<E, FileLog>, id: u64, directory: &str) -> Node<Ledger> {
-    setup.builder_on(id, Ledger::default(), setup.log(directory)).start().unwrap()
+    setup
+        .builder_on(id, Ledger::default(), setup.log(directory))
+        .start()
+        .unwrap()
 }
 
 async fn write(node: &Node<Ledger>, numbers: std::ops::Range<u64>) {
@@ -51,7 +54,10 @@ async fn assert_refused(new: &Node<Ledger>, old: &Node<Ledger>, old_numbers: &[u
     assert!(new.promote(2).await.is_err());
     assert_eq!(new.members().await.unwrap().store(NodeId(2)), None);
     let old_state = old
-        .read_at(quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO), |ledger| ledger.0.clone())
+        .read_at(
+            quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO),
+            |ledger| ledger.0.clone(),
+        )
         .await;
     assert_eq!(old_state.as_deref(), Ok(old_numbers));
 }
@@ -76,13 +82,21 @@ pub(crate) async fn directory_of_an_earlier_cluster_is_refused_with_both_ids<E: 
     let one = start(&setup, 1, "new-1");
     write(&one, 101..113).await;
     let two = start(&setup, 2, "2");
-    assert_eq!(two.cluster_id(), Some(old_id), "the ID is known from the start");
+    assert_eq!(
+        two.cluster_id(),
+        Some(old_id),
+        "the ID is known from the start"
+    );
     one.add_learner(2, "").await.unwrap();
     assert_refused(&one, &two, &[1, 2, 3]).await;
 
     two.shutdown().await;
     let two = start(&setup, 2, "empty-2");
-    assert_eq!(numbers(&two).await, (101..113).collect::<Vec<_>>(), "the remedy works");
+    assert_eq!(
+        numbers(&two).await,
+        (101..113).collect::<Vec<_>>(),
+        "the remedy works"
+    );
     assert_eq!(two.cluster_id(), one.cluster_id());
     stop([two, one]).await;
 }
@@ -91,7 +105,13 @@ pub(crate) async fn replica_of_a_deleted_group_is_refused_when_its_number_is_reu
     let setup = ClusterSetup::<E>::new("tenants", [1, 2]).for_hosts();
     let hosts = [1, 2].map(|id| setup.start_host(id));
     let create = || hosts[0].group(7, [1], Ledger::default()).start().unwrap();
-    let join = || hosts[1].group(7, [2], Ledger::default()).join().start().unwrap();
+    let join = || {
+        hosts[1]
+            .group(7, [2], Ledger::default())
+            .join()
+            .start()
+            .unwrap()
+    };
     let (one, two) = (create(), join());
     one.add_learner(2, "").await.unwrap();
     write(&one, 1..4).await;
@@ -118,7 +138,10 @@ pub(crate) async fn removed_member_with_its_own_directory_is_added_again<E: Engi
     write(&one, 3..5).await;
     let two = start(&setup, 2, "2");
     one.add_learner(2, "").await.unwrap();
-    eventually("node 2 catches up", async || two.status().applied >= one.status().applied).await;
+    eventually("node 2 catches up", async || {
+        two.status().applied >= one.status().applied
+    })
+    .await;
     assert_eq!(numbers(&two).await, [1, 2, 3, 4]);
     stop([two, one]).await;
 }
@@ -130,17 +153,30 @@ async fn open_session(node: &Node<Ledger>) -> SessionId {
     }
 }
 
-async fn execute(node: &Node<Ledger>, session: SessionId, sequence: u64, value: u64) -> Result<(), Error> {
+async fn execute(
+    node: &Node<Ledger>,
+    session: SessionId,
+    sequence: u64,
+    value: u64,
+) -> Result<(), Error> {
     let command: Bytes = number(value).into_bytes().unwrap();
-    node.propose_in_session(SessionOp::Command { session, sequence, acknowledged: 0 }, command)
-        .await
-        .map(drop)
+    node.propose_in_session(
+        SessionOp::Command {
+            session,
+            sequence,
+            acknowledged: 0,
+        },
+        command,
+    )
+    .await
+    .map(drop)
 }
 
 pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_cluster<E: Engine>() {
     let setup = ledgers::<E>([1]).on_files();
     let old = start(&setup, 1, "old");
-    let (backed_up_session, mut backup, mut stale) = (open_session(&old).await, Vec::new(), Vec::new());
+    let (backed_up_session, mut backup, mut stale) =
+        (open_session(&old).await, Vec::new(), Vec::new());
     old.backup(&mut backup).await.unwrap();
     for _ in 0..8 {
         stale.push(open_session(&old).await);
@@ -148,9 +184,20 @@ pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_clu
     let old_id = id_of(&old).await;
     old.shutdown().await;
 
-    let cluster = NewCluster { name: "restored".to_owned(), members: vec![NodeId(1)] };
+    let cluster = NewCluster {
+        name: "restored".to_owned(),
+        members: vec![NodeId(1)],
+    };
     let to = (NodeId(1), setup.log("new"));
-    restore_backup::<E, _>("ledger", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();
+    restore_backup::<E, _>(
+        "ledger",
+        Cursor::new(backup),
+        &cluster,
+        to,
+        Ledger::default(),
+    )
+    .await
+    .unwrap();
     let new = start(&setup.other_cluster("restored", [1]), 1, "new");
     assert_ne!(id_of(&new).await, old_id);
     let mut positions = Vec::new();
@@ -160,13 +207,22 @@ pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_clu
         positions.push(session.index);
     }
     assert!(
-        stale.iter().any(|session| positions.contains(&session.index)),
+        stale
+            .iter()
+            .any(|session| positions.contains(&session.index)),
         "the log positions are used again"
     );
     for session in stale {
-        assert_eq!(execute(&new, session, 1, 100).await, Err(Error::SessionExpired { session }));
+        assert_eq!(
+            execute(&new, session, 1, 100).await,
+            Err(Error::SessionExpired { session })
+        );
     }
-    assert_eq!(execute(&new, backed_up_session, 1, 8).await, Ok(()), "a session in the backup continues");
+    assert_eq!(
+        execute(&new, backed_up_session, 1, 8).await,
+        Ok(()),
+        "a session in the backup continues"
+    );
     assert_eq!(numbers(&new).await, (0..9).collect::<Vec<_>>());
     new.shutdown().await;
 }
@@ -179,10 +235,18 @@ pub(crate) async fn unsafe_recovery_keeps_the_commands_of_sessions_and_draws_a_n
     let old_id = id_of(&old).await;
     old.shutdown().await;
 
-    let survivor = UnsafeRecovery::<E, _>::open("ledger", 1, setup.log("old")).await.unwrap();
-    let cluster = NewCluster { name: "recovered".to_owned(), members: vec![NodeId(1)] };
+    let survivor = UnsafeRecovery::<E, _>::open("ledger", 1, setup.log("old"))
+        .await
+        .unwrap();
+    let cluster = NewCluster {
+        name: "recovered".to_owned(),
+        members: vec![NodeId(1)],
+    };
     let to = (NodeId(1), setup.log("new"));
-    survivor.unsafe_bootstrap(&cluster, to, survivor.store(), Ledger::default()).await.unwrap();
+    survivor
+        .unsafe_bootstrap(&cluster, to, survivor.store(), Ledger::default())
+        .await
+        .unwrap();
     let new = start(&setup.other_cluster("recovered", [1]), 1, "new");
     execute(&new, session, 1, 5).await.unwrap();
     assert_eq!(numbers(&new).await, [5]);
@@ -199,14 +263,31 @@ pub(crate) async fn restored_directory_added_to_another_cluster_is_refused<E: En
         &mut backup,
     )
     .unwrap();
-    let cluster = NewCluster { name: "ledger".to_owned(), members: vec![NodeId(1), NodeId(2)] };
+    let cluster = NewCluster {
+        name: "ledger".to_owned(),
+        members: vec![NodeId(1), NodeId(2)],
+    };
     let to = (NodeId(2), setup.log("2"));
-    restore_backup::<E, _>("source", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();
-    let one = setup.builder_on(1, Ledger::default(), MemoryLog::new()).start().unwrap();
+    restore_backup::<E, _>(
+        "source",
+        Cursor::new(backup),
+        &cluster,
+        to,
+        Ledger::default(),
+    )
+    .await
+    .unwrap();
+    let one = setup
+        .builder_on(1, Ledger::default(), MemoryLog::new())
+        .start()
+        .unwrap();
     one.add_learner(2, "").await.unwrap();
     let two = start(&setup, 2, "2");
     let refusal = wait_for_warning(&two, "belongs to another cluster").await;
-    assert!(refusal.contains(&id_of(&one).await.to_string()), "{refusal}");
+    assert!(
+        refusal.contains(&id_of(&one).await.to_string()),
+        "{refusal}"
+    );
     assert_eq!(two.cluster_id(), None);
     stop([two, one]).await;
 }

@@ -44,7 +44,10 @@ struct Tables {
 
 impl Database {
     fn with_rows(rows: &[u64]) -> Self {
-        Self(Arc::new(Mutex::new(Tables { rows: rows.to_vec(), ..Tables::default() })))
+        Self(Arc::new(Mutex::new(Tables {
+            rows: rows.to_vec(),
+            ..Tables::default()
+        })))
     }
 
     fn rows(&self) -> Vec<u64> {
@@ -96,7 +99,8 @@ async fn assert_no_bootstrap<S: StateMachine>(nodes: [Node<S>; 3]) {
     assert!(
         nodes
             .iter()
-            .all(|node| node.cluster_id().is_none() && node.status().applied == node.status().snapshot)
+            .all(|node| node.cluster_id().is_none()
+                && node.status().applied == node.status().snapshot)
     );
     stop(nodes).await;
 }
@@ -118,26 +122,41 @@ pub(crate) async fn existing_database_reaches_a_new_member<E: Engine>() {
     let joined = setup.start_node(4, Database::default());
     nodes[0].add_learner(4, "").await.unwrap();
     assert_eq!(joined.read(Database::rows).await, Ok(vec![7, 8]));
-    assert_eq!(joined.read(Database::cluster_id).await, Ok(nodes[0].cluster_id()));
+    assert_eq!(
+        joined.read(Database::cluster_id).await,
+        Ok(nodes[0].cluster_id())
+    );
     stop(nodes.into_iter().chain([joined])).await;
 }
 
 pub(crate) async fn database_on_one_initial_member_only_prevents_the_bootstrap<E: Engine>() {
     let setup = without_snapshots::<E>();
     let rows = |id| if id == 1 { &[7][..] } else { &[] };
-    assert_no_bootstrap([1, 2, 3].map(|id| setup.start_node(id, Database::with_rows(rows(id))))).await;
+    assert_no_bootstrap([1, 2, 3].map(|id| setup.start_node(id, Database::with_rows(rows(id)))))
+        .await;
 }
 
 pub(crate) async fn states_with_the_same_bytes_in_another_order_prevent_the_bootstrap<E: Engine>() {
     let setup = without_snapshots::<E>();
-    let accounts = |alice, bob| Accounts([("alice".to_owned(), alice), ("bob".to_owned(), bob)].into());
-    let states = [(1, accounts(7, 5)), (2, accounts(7, 5)), (3, accounts(5, 7))];
+    let accounts =
+        |alice, bob| Accounts([("alice".to_owned(), alice), ("bob".to_owned(), bob)].into());
+    let states = [
+        (1, accounts(7, 5)),
+        (2, accounts(7, 5)),
+        (3, accounts(5, 7)),
+    ];
     assert_no_bootstrap(states.map(|(id, state)| setup.start_node(id, state))).await;
 }
 
 pub(crate) async fn equal_states_in_another_hash_order_bootstrap<E: Engine>() {
     let setup = without_snapshots::<E>();
-    let accounts = || Accounts((0..100).map(|number| (number.to_string(), number)).collect());
+    let accounts = || {
+        Accounts(
+            (0..100)
+                .map(|number| (number.to_string(), number))
+                .collect(),
+        )
+    };
     let nodes = [1, 2, 3].map(|id| setup.start_node(id, accounts()));
     assert_eq!(nodes[0].read(|accounts| accounts.0.len()).await, Ok(100));
     stop(nodes).await;
@@ -145,12 +164,28 @@ pub(crate) async fn equal_states_in_another_hash_order_bootstrap<E: Engine>() {
 
 pub(crate) async fn different_backups_prevent_the_bootstrap<E: Engine>() {
     let setup = ClusterSetup::<E>::new("given", 1..=3).on_files();
-    let cluster = NewCluster { name: "given".to_owned(), members: [1, 2, 3].map(NodeId).into() };
+    let cluster = NewCluster {
+        name: "given".to_owned(),
+        members: [1, 2, 3].map(NodeId).into(),
+    };
     for (id, state) in [(1, 5), (2, 5), (3, 6)] {
         let mut backup = Vec::new();
-        write_backup(ClusterName::new("source").unwrap(), &Ledger(vec![state]), &mut backup).unwrap();
+        write_backup(
+            ClusterName::new("source").unwrap(),
+            &Ledger(vec![state]),
+            &mut backup,
+        )
+        .unwrap();
         let to = (NodeId(id), setup.log(id));
-        restore_backup::<E, _>("source", Cursor::new(backup), &cluster, to, Ledger::default()).await.unwrap();
+        restore_backup::<E, _>(
+            "source",
+            Cursor::new(backup),
+            &cluster,
+            to,
+            Ledger::default(),
+        )
+        .await
+        .unwrap();
     }
     assert_no_bootstrap(setup.start(Ledger::default).into_nodes()).await;
 }
@@ -161,7 +196,14 @@ pub(crate) async fn new_member_with_a_state_in_a_cluster_that_began_empty_stops<
     let joined = setup.start_node(4, Ledger(vec![7]));
     nodes[0].add_learner(4, "").await.unwrap();
     let status = wait_until_stopped(&joined).await;
-    assert!(status.stopped.as_ref().unwrap().contains("start it with an empty state machine"), "{status:?}");
+    assert!(
+        status
+            .stopped
+            .as_ref()
+            .unwrap()
+            .contains("start it with an empty state machine"),
+        "{status:?}"
+    );
     assert_eq!(status.applied, Index::ZERO);
     stop(nodes).await;
 }
@@ -171,10 +213,18 @@ pub(crate) async fn new_disk_of_a_listed_member_gets_nothing_until_it_is_added_a
     let [one, two, three] = [1, 2, 3].map(|id| setup.start_node(id, Ledger(vec![7])));
     three.read(|_| ()).await.unwrap();
     three.shutdown().await;
-    let three = setup.builder(3, Ledger::default()).config(NodeConfig::default()).join().start().unwrap();
+    let three = setup
+        .builder(3, Ledger::default())
+        .config(NodeConfig::default())
+        .join()
+        .start()
+        .unwrap();
     while one.propose(number(8)).await.is_err() {}
     wait_for_warning(&three, "is known by another disk").await;
-    assert_eq!((three.status().last, three.cluster_id()), (Index::ZERO, None));
+    assert_eq!(
+        (three.status().last, three.cluster_id()),
+        (Index::ZERO, None)
+    );
     one.remove(3).await.unwrap();
     one.add_learner(3, "").await.unwrap();
     let expected = one.read(|ledger| ledger.0.clone()).await.unwrap();
@@ -184,8 +234,11 @@ pub(crate) async fn new_disk_of_a_listed_member_gets_nothing_until_it_is_added_a
 
 pub(crate) async fn database_of_another_cluster_is_refused_with_both_ids<E: Engine>() {
     let setup = ClusterSetup::<E>::new("given", [1]).on_files();
-    let start =
-        |name: &str, database: &Database| setup.builder_on(1, database.clone(), setup.log(name)).start();
+    let start = |name: &str, database: &Database| {
+        setup
+            .builder_on(1, database.clone(), setup.log(name))
+            .start()
+    };
     let (own, other, mut ids) = (Database::default(), Database::default(), Vec::new());
     for (name, database, rows) in [("own", &own, 1..4), ("other", &other, 8..9)] {
         let node = start(name, database).unwrap();

@@ -24,9 +24,17 @@ const IDS: [u64; 3] = [1, 2, 3];
 
 /// Returns the files up to 2 levels below `directory` that have `extension`, in ascending order.
 fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
-    let list = |path: &Path| fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path());
+    let list = |path: &Path| {
+        fs::read_dir(path)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|entry| entry.path())
+    };
     let paths = list(directory).flat_map(|path| list(&path).chain([path]).collect::<Vec<_>>());
-    let mut paths: Vec<_> = paths.filter(|path| path.extension().is_some_and(|it| it == extension)).collect();
+    let mut paths: Vec<_> = paths
+        .filter(|path| path.extension().is_some_and(|it| it == extension))
+        .collect();
     paths.sort();
     paths
 }
@@ -48,7 +56,9 @@ fn damage_segment(directory: &Path) -> PathBuf {
 
 pub(crate) async fn damaged_files_of_idle_groups_are_replaced<E: Engine>() {
     let config = NodeConfig::default().heartbeat(Duration::from_millis(20));
-    let setup = ClusterSetup::<E>::new("shop", IDS).config(config).for_hosts();
+    let setup = ClusterSetup::<E>::new("shop", IDS)
+        .config(config)
+        .for_hosts();
     let directory = |id: u64| setup.directory(id);
     let start = |id, config: FileLogConfig| {
         let logs = SharedFileLog::open_with_config(directory(id), config).unwrap();
@@ -56,18 +66,28 @@ pub(crate) async fn damaged_files_of_idle_groups_are_replaced<E: Engine>() {
         let groups = [1, 2].map(|group| host.group(group, IDS, Sum(0)).start().unwrap());
         (host, groups)
     };
-    let [(host, groups), others @ ..] =
-        IDS.map(|id| start(id, short_segments().scrub_interval(Duration::from_millis(50))));
+    let [(host, groups), others @ ..] = IDS.map(|id| {
+        start(
+            id,
+            short_segments().scrub_interval(Duration::from_millis(50)),
+        )
+    });
     for group in &groups {
         read_sum(group).await;
         group.propose(5).await.unwrap();
         group.take_snapshot().await.unwrap();
     }
     if E::CAPABILITIES.leader {
-        eventually("quiescence", async || host.resting(1).is_some() && host.resting(2).is_some()).await;
+        eventually("quiescence", async || {
+            host.resting(1).is_some() && host.resting(2).is_some()
+        })
+        .await;
     }
     let snapshot = damage_snapshot(&directory(1));
-    eventually("the damaged snapshot is removed", async || !snapshot.exists()).await;
+    eventually("the damaged snapshot is removed", async || {
+        !snapshot.exists()
+    })
+    .await;
     let segment = damage_segment(&directory(1));
     eventually("the damaged segment is removed", async || !segment.exists()).await;
     host.shutdown().await;
@@ -77,7 +97,14 @@ pub(crate) async fn damaged_files_of_idle_groups_are_replaced<E: Engine>() {
     let (host, groups) = start(1, short_segments());
     assert_eq!(join_all(groups.iter().map(read_sum)).await, [5, 5]);
     assert!(!snapshot.exists());
-    join_all(others.iter().map(|(host, _)| host).chain([&host]).map(Host::shutdown)).await;
+    join_all(
+        others
+            .iter()
+            .map(|(host, _)| host)
+            .chain([&host])
+            .map(Host::shutdown),
+    )
+    .await;
 }
 
 pub(crate) async fn damaged_checkpoint_at_start_is_replaced_from_database<E: Engine>() {
@@ -89,7 +116,10 @@ pub(crate) async fn damaged_checkpoint_at_start_is_replaced_from_database<E: Eng
     let checkpoint = damage_snapshot(&site.setup.directory(1));
     let node = site.start::<E>(1).await;
     assert!(numbers(&node).await.into_iter().eq(0..10));
-    eventually("the damaged checkpoint is removed", async || !checkpoint.exists()).await;
+    eventually("the damaged checkpoint is removed", async || {
+        !checkpoint.exists()
+    })
+    .await;
     node.shutdown().await;
 }
 
@@ -122,12 +152,18 @@ pub(crate) async fn quarantined_node_with_database_rejoins<E: Engine>() {
         nodes[2].propose(Command::Emit(u64::MAX)).await.unwrap();
         add_all(&nodes[2], 5..10).await;
         stop(nodes.pop()).await;
-        flip_in_segment(&site.setup.directory(3), &Command::Emit(u64::MAX).into_bytes().unwrap());
+        flip_in_segment(
+            &site.setup.directory(3),
+            &Command::Emit(u64::MAX).into_bytes().unwrap(),
+        );
         if !has_database {
             fs::remove_dir_all(site.state_directory(3)).unwrap();
         }
         nodes.push(site.start::<E>(3).await);
-        assert!(!files(&site.setup.directory(3), "aside").is_empty(), "the log is in quarantine");
+        assert!(
+            !files(&site.setup.directory(3), "aside").is_empty(),
+            "the log is in quarantine"
+        );
         let rejoined = async || nodes[2].read(|state| state.jobs()).await.ok();
         assert_eq!(
             eventually("node 3 serves", rejoined).await,
@@ -140,9 +176,15 @@ pub(crate) async fn quarantined_node_with_database_rejoins<E: Engine>() {
 pub(crate) async fn readmitted_voter_with_log_behind_database_is_refused<E: Engine>() {
     let site = Site::new(&IDS);
     let start = async |name: &str, mode| {
-        let log =
-            FileLog::open_with_config(site.setup.directory(name), FileLogConfig::default().confirmed(mode));
-        site.setup.builder_on(3, site.state(3), log.unwrap()).engine::<E>().start_async().await
+        let log = FileLog::open_with_config(
+            site.setup.directory(name),
+            FileLogConfig::default().confirmed(mode),
+        );
+        site.setup
+            .builder_on(3, site.state(3), log.unwrap())
+            .engine::<E>()
+            .start_async()
+            .await
     };
     let mut nodes = site.start_all::<E>().await;
     add_all(&nodes[2], 0..1).await;
@@ -150,12 +192,17 @@ pub(crate) async fn readmitted_voter_with_log_behind_database_is_refused<E: Engi
     add_all(&nodes[2], 1..5).await;
     let damaged = nodes[2].status().membership.store(nodes[2].id());
     stop(nodes.pop()).await;
-    flip_in_segment(&site.setup.directory(3), &Command::Emit(u64::MAX).into_bytes().unwrap());
+    flip_in_segment(
+        &site.setup.directory(3),
+        &Command::Emit(u64::MAX).into_bytes().unwrap(),
+    );
     let node = start("3", RecoveryMode::Quarantine).await.unwrap();
     eventually("node 3 votes again", async || {
         let membership = node.status().membership;
         membership.is_voter(node.id())
-            && membership.store(node.id()).is_some_and(|store| Some(store) != damaged)
+            && membership
+                .store(node.id())
+                .is_some_and(|store| Some(store) != damaged)
     })
     .await;
     numbers(&node).await;
@@ -167,7 +214,10 @@ pub(crate) async fn readmitted_voter_with_log_behind_database_is_refused<E: Engi
     add_all(&node, 5..10).await;
     node.take_snapshot().await.unwrap();
     node.shutdown().await;
-    let refused = start("older", RecoveryMode::AcceptMoved).await.unwrap_err().to_string();
+    let refused = start("older", RecoveryMode::AcceptMoved)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("but the log ends at"), "{refused}");
     stop(nodes).await;
 }
@@ -188,7 +238,10 @@ pub(crate) async fn node_with_damaged_log_and_snapshot_rejoins<E: Engine>() {
     damage_snapshot(&directory);
     damage_segment(&directory);
     let node = start(1);
-    assert!(!files(&directory, "aside").is_empty(), "the log is in quarantine");
+    assert!(
+        !files(&directory, "aside").is_empty(),
+        "the log is in quarantine"
+    );
     assert_eq!(read_sum(&node).await, 5);
     stop(others.into_iter().chain([node])).await;
 }

@@ -75,7 +75,9 @@ fn start<E: Engine>(keep_bytes: u64) -> (TestCluster<Heavy>, Arc<Chunks>) {
         .snapshot_every_entries(30)
         .keep_bytes(keep_bytes)
         .snapshot_source(SnapshotSource::Follower);
-    let setup = ClusterSetup::<E>::new("heavy", 1..=3).config(config).on_files();
+    let setup = ClusterSetup::<E>::new("heavy", 1..=3)
+        .config(config)
+        .on_files();
     let chunks = Arc::new(Chunks::default());
     let counted = chunks.clone();
     let network = setup.network.clone();
@@ -88,7 +90,13 @@ fn start<E: Engine>(keep_bytes: u64) -> (TestCluster<Heavy>, Arc<Chunks>) {
             }
         })
     });
-    (setup.start(|| Heavy { count: 0, weight: "x".repeat(5 << 19) }), chunks)
+    (
+        setup.start(|| Heavy {
+            count: 0,
+            weight: "x".repeat(5 << 19),
+        }),
+        chunks,
+    )
 }
 
 /// Stops a follower and writes until it needs a snapshot. Returns the IDs of the leader, the running follower and the stopped follower.
@@ -139,10 +147,17 @@ pub(crate) async fn delegated_snapshot_is_sent_only_by_follower<E: Engine>() {
     let [leader, follower, lagging] = leave_one_behind(&mut cluster).await;
     cluster.start(lagging);
     assert_eq!(
-        cluster.node(lagging).read(|heavy| (heavy.count, heavy.weight.len())).await,
+        cluster
+            .node(lagging)
+            .read(|heavy| (heavy.count, heavy.weight.len()))
+            .await,
         Ok((101, 5 << 19))
     );
-    assert!(chunks.sent(follower) >= 3, "the follower sent {} chunks", chunks.sent(follower));
+    assert!(
+        chunks.sent(follower) >= 3,
+        "the follower sent {} chunks",
+        chunks.sent(follower)
+    );
     assert_eq!(chunks.sent(leader), 0, "the leader sent chunks");
     cluster.node(lagging).propose(1).await.unwrap();
 }
@@ -152,17 +167,36 @@ pub(crate) async fn delegated_snapshot_is_sent_only_by_follower<E: Engine>() {
 pub(crate) async fn delegate_failure_makes_leader_send_snapshot<E: Engine>() {
     let (mut cluster, chunks) = start::<E>(0);
     let [leader, follower, lagging] = leave_one_behind(&mut cluster).await;
-    chunks.set_limit(Some(Limit { sender: follower, chunks: 1, isolates: follower }));
+    chunks.set_limit(Some(Limit {
+        sender: follower,
+        chunks: 1,
+        isolates: follower,
+    }));
     cluster.start(lagging);
-    let read = async || cluster.node(lagging).read(|heavy| (heavy.count, heavy.weight.len())).await;
+    let read = async || {
+        cluster
+            .node(lagging)
+            .read(|heavy| (heavy.count, heavy.weight.len()))
+            .await
+    };
     // The leader sends the snapshot itself only after the delegation times out.
     let seen = eventually("the lagging node catches up", read).await;
     assert_eq!(seen, (101, 5 << 19));
-    assert!(chunks.sent(follower) >= 2, "the follower was cut off while it sent");
-    assert!(chunks.sent(leader) >= 3, "the leader sent {} chunks", chunks.sent(leader));
+    assert!(
+        chunks.sent(follower) >= 2,
+        "the follower was cut off while it sent"
+    );
+    assert!(
+        chunks.sent(leader) >= 3,
+        "the leader sent {} chunks",
+        chunks.sent(leader)
+    );
     cluster.network.heal();
     cluster.node(follower).propose(1).await.unwrap();
-    assert_eq!(cluster.node(lagging).read(|heavy| heavy.count).await, Ok(102));
+    assert_eq!(
+        cluster.node(lagging).read(|heavy| heavy.count).await,
+        Ok(102)
+    );
 }
 
 /// A node that restarts while it receives a snapshot gets only the remaining chunks.
@@ -172,7 +206,11 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
     let (mut cluster, chunks) = start::<E>(0);
     let [sender, other, lagging] = leave_one_behind(&mut cluster).await;
     cluster.stop(other).await; // leaves only a single possible sender
-    chunks.set_limit(Some(Limit { sender, chunks: CHUNKS, isolates: lagging }));
+    chunks.set_limit(Some(Limit {
+        sender,
+        chunks: CHUNKS,
+        isolates: lagging,
+    }));
     cluster.start(lagging);
     eventually("the first chunks", async || chunks.sent(sender) > CHUNKS).await;
     cluster.stop(lagging).await;
@@ -180,9 +218,17 @@ pub(crate) async fn restarted_receiver_resumes_transfer<E: Engine>() {
     cluster.network.heal();
     let before = chunks.sent(sender);
     cluster.start(lagging);
-    let read = async || cluster.node(lagging).read(|heavy| (heavy.count, heavy.weight.len())).await;
+    let read = async || {
+        cluster
+            .node(lagging)
+            .read(|heavy| (heavy.count, heavy.weight.len()))
+            .await
+    };
     while read().await != Ok((101, 5 << 19)) {}
     // 3 chunks were missing. The first may be requested twice, and a slow machine may resend another.
     let sent = chunks.sent(sender) - before;
-    assert!(sent < CHUNKS, "{sent} chunks were sent to a node that had {CHUNKS}");
+    assert!(
+        sent < CHUNKS,
+        "{sent} chunks were sent to a node that had {CHUNKS}"
+    );
 }

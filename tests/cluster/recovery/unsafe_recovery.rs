@@ -16,12 +16,16 @@ const NEW: &str = "ledger-anew";
 
 /// Describes the old cluster, in which some entries are in a snapshot and some only in the log.
 fn old_cluster<E>() -> ClusterSetup<E, FileLog> {
-    ClusterSetup::new(OLD, 1..=3).config(NodeConfig::default().snapshot_every_entries(20)).on_files()
+    ClusterSetup::new(OLD, 1..=3)
+        .config(NodeConfig::default().snapshot_every_entries(20))
+        .on_files()
 }
 
 /// Starts node `id` of the new cluster, in the directory `new-ID`.
 fn start_new<E: Engine>(new: &ClusterSetup<E, FileLog>, id: u64) -> Node<Ledger> {
-    new.builder_on(id, Ledger::default(), new.log(format!("new-{id}"))).start().unwrap()
+    new.builder_on(id, Ledger::default(), new.log(format!("new-{id}")))
+        .start()
+        .unwrap()
 }
 
 /// Writes `numbers` on 3 members and stops them. Returns the ledger's contents.
@@ -31,19 +35,31 @@ async fn write_and_stop<E: Engine>(
 ) -> Vec<u64> {
     let nodes = [1, 2, 3].map(|id| old.start_node(id, Ledger::default()));
     for count in numbers {
-        nodes[count as usize % 3].propose(number(count)).await.unwrap();
+        nodes[count as usize % 3]
+            .propose(number(count))
+            .await
+            .unwrap();
     }
     let all = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
     // A follower's disk may lag briefly. After a linearizable read it holds all entries.
     for node in &nodes {
-        while node.read_at(quorate::ReadLevel::Linearizable, |_| ()).await.is_err() {}
+        while node
+            .read_at(quorate::ReadLevel::Linearizable, |_| ())
+            .await
+            .is_err()
+        {}
     }
     stop(nodes).await;
     all
 }
 
-async fn survivor<E: Engine>(old: &ClusterSetup<E, FileLog>, id: u64) -> UnsafeRecovery<E, FileLog> {
-    UnsafeRecovery::<E, _>::open(OLD, id, old.log(id)).await.unwrap()
+async fn survivor<E: Engine>(
+    old: &ClusterSetup<E, FileLog>,
+    id: u64,
+) -> UnsafeRecovery<E, FileLog> {
+    UnsafeRecovery::<E, _>::open(OLD, id, old.log(id))
+        .await
+        .unwrap()
 }
 
 /// Bootstraps a directory `new-ID` for each of `members` from the disk of node 1.
@@ -51,9 +67,15 @@ async fn bootstrap<E: Engine>(old: &ClusterSetup<E, FileLog>, members: &[u64]) {
     let survivor = survivor(old, 1).await;
     let members: Vec<NodeId> = members.iter().copied().map(NodeId).collect();
     for node in &members {
-        let new = NewCluster { name: NEW.to_owned(), members: members.clone() };
+        let new = NewCluster {
+            name: NEW.to_owned(),
+            members: members.clone(),
+        };
         let to = (*node, old.log(format!("new-{node}")));
-        survivor.unsafe_bootstrap(&new, to, survivor.store(), Ledger::default()).await.unwrap();
+        survivor
+            .unsafe_bootstrap(&new, to, survivor.store(), Ledger::default())
+            .await
+            .unwrap();
     }
 }
 
@@ -70,12 +92,19 @@ pub(crate) async fn cluster_bootstrapped_from_survivor_keeps_its_data<E: Engine>
     }
     assert_contents_and_stop(nodes, 53).await;
     assert_contents_and_stop(start_new_cluster(), 53).await;
-    assert_eq!(survivor(&old, 1).await.membership().voters().len(), 3, "the old log is as it was");
+    assert_eq!(
+        survivor(&old, 1).await.membership().voters().len(),
+        3,
+        "the old log is as it was"
+    );
 }
 
 async fn assert_contents_and_stop(nodes: [Node<Ledger>; 3], upto: u64) {
     for node in &nodes {
-        assert_eq!(node.read(|ledger| ledger.0.clone()).await, Ok((0..upto).collect()));
+        assert_eq!(
+            node.read(|ledger| ledger.0.clone()).await,
+            Ok((0..upto).collect())
+        );
     }
     stop(nodes).await;
 }
@@ -110,10 +139,19 @@ pub(crate) async fn recovered_cluster_grows_and_refuses_former_members<E: Engine
         "the old members do not affect the new cluster"
     );
     let refused = |node: &Node<Ledger>| {
-        node.status().notes.iter().any(|note| note.contains("of cluster") && note.contains(NEW))
+        node.status()
+            .notes
+            .iter()
+            .any(|note| note.contains("of cluster") && note.contains(NEW))
     };
-    eventually("an old member reports the refusal", async || old_members.iter().any(refused)).await;
-    assert_eq!(one.read(|ledger| ledger.0.clone()).await, Ok((0..40).collect()));
+    eventually("an old member reports the refusal", async || {
+        old_members.iter().any(refused)
+    })
+    .await;
+    assert_eq!(
+        one.read(|ledger| ledger.0.clone()).await,
+        Ok((0..40).collect())
+    );
     one.shutdown().await;
 }
 
@@ -133,27 +171,69 @@ pub(crate) async fn survivor_with_longer_log_compares_greater<E: Engine>() {
     assert!(first.last() > third.last());
     let summary = third.to_string();
     let store = third.store().to_string();
-    for expected in ["node 3 of cluster ledger", &store, "is lost, and it is unknown", "must never run again"]
-    {
+    for expected in [
+        "node 3 of cluster ledger",
+        &store,
+        "is lost, and it is unknown",
+        "must never run again",
+    ] {
         assert!(summary.contains(expected), "{summary}");
     }
     // The caller must accept the data loss by passing the `StoreId` of this disk.
-    let new = NewCluster { name: NEW.to_owned(), members: vec![NodeId(3)] };
+    let new = NewCluster {
+        name: NEW.to_owned(),
+        members: vec![NodeId(3)],
+    };
     let to = || (NodeId(3), old.log("new-3"));
     let message = |error: Result<Ledger, quorate::StartError>| error.err().unwrap().to_string();
     for wrong_store in [StoreId::default(), first.store()] {
-        let refused = message(third.unsafe_bootstrap(&new, to(), wrong_store, Ledger::default()).await);
-        assert!(refused.contains("not accepted for its disk") && refused.contains(&store), "{refused}");
+        let refused = message(
+            third
+                .unsafe_bootstrap(&new, to(), wrong_store, Ledger::default())
+                .await,
+        );
+        assert!(
+            refused.contains("not accepted for its disk") && refused.contains(&store),
+            "{refused}"
+        );
     }
-    let same = NewCluster { name: OLD.to_owned(), ..new.clone() };
-    let refused = message(third.unsafe_bootstrap(&same, to(), third.store(), Ledger::default()).await);
+    let same = NewCluster {
+        name: OLD.to_owned(),
+        ..new.clone()
+    };
+    let refused = message(
+        third
+            .unsafe_bootstrap(&same, to(), third.store(), Ledger::default())
+            .await,
+    );
     assert!(refused.contains("needs another name"), "{refused}");
-    let non_member = NewCluster { members: vec![NodeId(1)], ..new.clone() };
-    let refused = message(third.unsafe_bootstrap(&non_member, to(), third.store(), Ledger::default()).await);
+    let non_member = NewCluster {
+        members: vec![NodeId(1)],
+        ..new.clone()
+    };
+    let refused = message(
+        third
+            .unsafe_bootstrap(&non_member, to(), third.store(), Ledger::default())
+            .await,
+    );
     assert!(refused.contains("not among the members"), "{refused}");
-    assert!(!old.directory("new-3").join("IDENTITY").exists(), "nothing was begun");
-    let ledger = third.unsafe_bootstrap(&new, to(), third.store(), Ledger::default()).await.unwrap();
-    assert!(ledger.0.starts_with(&(0..30).collect::<Vec<_>>()), "{:?}", ledger.0);
-    let refused = message(third.unsafe_bootstrap(&new, to(), third.store(), Ledger::default()).await);
+    assert!(
+        !old.directory("new-3").join("IDENTITY").exists(),
+        "nothing was begun"
+    );
+    let ledger = third
+        .unsafe_bootstrap(&new, to(), third.store(), Ledger::default())
+        .await
+        .unwrap();
+    assert!(
+        ledger.0.starts_with(&(0..30).collect::<Vec<_>>()),
+        "{:?}",
+        ledger.0
+    );
+    let refused = message(
+        third
+            .unsafe_bootstrap(&new, to(), third.store(), Ledger::default())
+            .await,
+    );
     assert!(refused.contains("not empty"), "{refused}");
 }

@@ -41,14 +41,23 @@ async fn read(node: &Node<Ledger>) -> Result<usize, Error> {
 #[track_caller]
 fn assert_round_trips(latency: Duration, round_trips: u32) {
     let expected = ROUND_TRIP * round_trips;
-    assert!((expected..=expected + ROUNDING).contains(&latency), "{latency:?} instead of {expected:?}");
+    assert!(
+        (expected..=expected + ROUNDING).contains(&latency),
+        "{latency:?} instead of {expected:?}"
+    );
 }
 
 pub(crate) async fn overlapping_writes_wait_for_no_earlier_round_trip<E: Engine>() {
     let (cluster, _) = cluster::<E>(ROUND_TRIP).await;
     let [leader, follower] = cluster.roles().await.map(|id| cluster.node(id));
-    assert_round_trips(latency_max(async || leader.propose(number(1)).await).await, 1);
-    assert_round_trips(latency_max(async || follower.propose(number(2)).await).await, 2);
+    assert_round_trips(
+        latency_max(async || leader.propose(number(1)).await).await,
+        1,
+    );
+    assert_round_trips(
+        latency_max(async || follower.propose(number(2)).await).await,
+        2,
+    );
 }
 
 pub(crate) async fn overlapping_reads_wait_for_no_earlier_round_trip<E: Engine>() {

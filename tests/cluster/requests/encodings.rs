@@ -15,7 +15,10 @@ struct Delete {
     limit: Option<u32>,
 }
 
-const OMITTED: Delete = Delete { force: false, limit: Some(0) };
+const OMITTED: Delete = Delete {
+    force: false,
+    limit: Some(0),
+};
 
 #[derive(Serialize, Deserialize)]
 enum Command {
@@ -62,13 +65,26 @@ impl Queryable for Store {
 }
 
 fn assert_refused<T: std::fmt::Debug>(result: Result<T, Error>, cause: &str) {
-    assert!(matches!(&result, Err(Error::Refused { reason }) if reason.contains(cause)), "{result:?}");
+    assert!(
+        matches!(&result, Err(Error::Refused { reason }) if reason.contains(cause)),
+        "{result:?}"
+    );
 }
 
 pub(crate) async fn value_with_lossy_encoding_is_refused_on_every_path<E: Engine>() {
-    let node = lone_node("store", Store::default()).engine::<E>().start().unwrap();
-    assert_refused(node.propose(Command::Store(OMITTED)).await, "`skip_serializing_if`");
-    assert_refused(node.propose_batch([Command::Clear, Command::Deposit(5)]).await, "`Command::Deposit`");
+    let node = lone_node("store", Store::default())
+        .engine::<E>()
+        .start()
+        .unwrap();
+    assert_refused(
+        node.propose(Command::Store(OMITTED)).await,
+        "`skip_serializing_if`",
+    );
+    assert_refused(
+        node.propose_batch([Command::Clear, Command::Deposit(5)])
+            .await,
+        "`Command::Deposit`",
+    );
     assert_refused(node.propose(Command::Withdraw(5)).await, "`skip`");
     assert_eq!(node.read(|store| store.applied).await, Ok(0));
     #[cfg(feature = "client")]
@@ -79,7 +95,10 @@ pub(crate) async fn value_with_lossy_encoding_is_refused_on_every_path<E: Engine
         assert_refused(client.execute(&Command::Deposit(5)).await, "`skip`");
         let lost = client.execute(&Command::StoreOmitted).await.unwrap_err();
         assert!(lost.was_applied() && lost.may_have_happened(), "{lost}");
-        assert!(lost.to_string().starts_with("the command was applied, but"), "{lost}");
+        assert!(
+            lost.to_string().starts_with("the command was applied, but"),
+            "{lost}"
+        );
         assert_eq!(node.read(|store| store.applied).await, Ok(1));
         assert_refused(client.query(&()).await, "`skip_serializing_if`");
     }
@@ -104,27 +123,48 @@ impl StateMachine for RefusedTimer {
 }
 
 pub(crate) async fn timer_with_refused_command_only_warns<E: Engine>() {
-    let node = lone_node("timer", RefusedTimer).engine::<E>().start().unwrap();
-    let command = Delete { force: true, limit: None };
+    let node = lone_node("timer", RefusedTimer)
+        .engine::<E>()
+        .start()
+        .unwrap();
+    let command = Delete {
+        force: true,
+        limit: None,
+    };
     node.propose(command.clone()).await.unwrap();
-    assert!(wait_for_warning(&node, "a timer cannot fire").await.contains("`skip_serializing_if`"));
+    assert!(
+        wait_for_warning(&node, "a timer cannot fire")
+            .await
+            .contains("`skip_serializing_if`")
+    );
     node.propose(command).await.unwrap();
     node.shutdown().await;
 }
 
 pub(crate) async fn unrestorable_state_is_reported_until_snapshot_succeeds<E: Engine>() {
-    let node = lone_node("store", Store::default()).engine::<E>().start().unwrap();
+    let node = lone_node("store", Store::default())
+        .engine::<E>()
+        .start()
+        .unwrap();
     let mut status = node.watch();
     node.propose(Command::StoreOmitted).await.unwrap();
     assert_refused(node.take_snapshot().await, "`skip_serializing_if`");
-    let failed = status.wait_for(|status| status.snapshot_failure().is_some()).await.unwrap().clone();
+    let failed = status
+        .wait_for(|status| status.snapshot_failure().is_some())
+        .await
+        .unwrap()
+        .clone();
     assert!(
         failed.snapshot == Index::ZERO && failed.snapshot_failure().unwrap().contains("::Store`"),
         "{failed:?}"
     );
     node.propose(Command::Clear).await.unwrap();
     node.take_snapshot().await.unwrap();
-    let recovered = status.wait_for(|status| status.snapshot > Index::ZERO).await.unwrap().clone();
+    let recovered = status
+        .wait_for(|status| status.snapshot > Index::ZERO)
+        .await
+        .unwrap()
+        .clone();
     assert_eq!(recovered.snapshot_failure(), None);
     node.shutdown().await;
 }

@@ -22,17 +22,27 @@ use crate::harness::ledger::{Ledger, in_memory, leader, ledgers, number};
 pub(crate) async fn member_with_small_frame_limit_receives_large_commands<E: Engine>() {
     let network = TcpNetwork::new(1..=3);
     // An unoptimised build takes seconds to decode the command.
-    let config =
-        NodeConfig::default().apply_on(Some(ApplyOn::Thread)).request_timeout(Duration::from_secs(60));
+    let config = NodeConfig::default()
+        .apply_on(Some(ApplyOn::Thread))
+        .request_timeout(Duration::from_secs(60));
     let nodes = [(1, 16 << 20), (2, 16 << 20), (3, 2 << 20)].map(|(id, frame_bytes_max)| {
-        let setup = ledgers::<E>(1..=3).config(config.clone().command_bytes_max(frame_bytes_max / 2));
-        let transport =
-            network.transport(id).with_config(TcpConfig::default().frame_bytes_max(frame_bytes_max));
-        setup.builder(id, Ledger::default()).transport(transport).start().unwrap()
+        let setup =
+            ledgers::<E>(1..=3).config(config.clone().command_bytes_max(frame_bytes_max / 2));
+        let transport = network
+            .transport(id)
+            .with_config(TcpConfig::default().frame_bytes_max(frame_bytes_max));
+        setup
+            .builder(id, Ledger::default())
+            .transport(transport)
+            .start()
+            .unwrap()
     });
     assert_eq!(nodes[0].propose((1, vec![7; 4 << 20])).await, Ok(1));
     assert_eq!(nodes[2].propose(number(2)).await, Ok(2));
-    assert_eq!(nodes[2].read(|ledger| ledger.0.clone()).await, Ok(vec![1, 2]));
+    assert_eq!(
+        nodes[2].read(|ledger| ledger.0.clone()).await,
+        Ok(vec![1, 2])
+    );
 }
 
 pub(crate) async fn writes_of_one_handle_keep_their_order<E: Engine>() {
@@ -40,7 +50,11 @@ pub(crate) async fn writes_of_one_handle_keep_their_order<E: Engine>() {
     for node in &nodes {
         let before = node.read(|ledger| ledger.0.len() as u64).await.unwrap();
         let writes: Vec<_> = (0..1000).map(|count| node.propose(number(count))).collect();
-        let responses: Vec<_> = join_all(writes).await.into_iter().map(Result::unwrap).collect();
+        let responses: Vec<_> = join_all(writes)
+            .await
+            .into_iter()
+            .map(Result::unwrap)
+            .collect();
         assert!(responses.is_sorted() && responses[0] == before + 1);
     }
 }
@@ -52,14 +66,26 @@ pub(crate) async fn dropped_future_does_not_cancel_write<E: Engine>() {
         drop(node.propose(number(7)));
     }
     let seven = |ledger: &Ledger| ledger.0.iter().filter(|number| **number == 7).count();
-    eventually("all writes are applied", async || nodes[0].read(seven).await == Ok(3)).await;
+    eventually("all writes are applied", async || {
+        nodes[0].read(seven).await == Ok(3)
+    })
+    .await;
 }
 
 pub(crate) async fn oversized_command_is_refused_without_effect<E: Engine>() {
     let small = NodeConfig::default().command_bytes_max(100);
     let nodes = in_memory::<E>(&small);
     let refused = nodes[1].propose((1, vec![0; 200])).await.unwrap_err();
-    assert!(matches!(refused, Error::TooLarge { bytes: 203, bytes_max: 100 }), "{refused:?}");
+    assert!(
+        matches!(
+            refused,
+            Error::TooLarge {
+                bytes: 203,
+                bytes_max: 100
+            }
+        ),
+        "{refused:?}"
+    );
     assert!(refused.to_string().contains("it did not happen"));
     assert_eq!(nodes[1].propose((1, vec![0; 90])).await, Ok(1));
 }
@@ -96,21 +122,54 @@ pub(crate) async fn batch_under_concurrent_writes_stays_contiguous<E: Engine>() 
 }
 
 pub(crate) async fn oversized_batch_is_refused_without_effect<E: Engine>() {
-    let small = NodeConfig::default().command_bytes_max(100).entry_bytes_max(1000);
+    let small = NodeConfig::default()
+        .command_bytes_max(100)
+        .entry_bytes_max(1000);
     let nodes = in_memory::<E>(&small);
     let sizes = |sizes: [usize; 3]| sizes.map(|bytes| (1, vec![0; bytes]));
-    let refused = nodes[1].propose_batch(sizes([1, 1, 200])).await.unwrap_err();
-    assert!(matches!(refused, Error::TooLarge { bytes: 203, bytes_max: 100 }), "{refused:?}");
-    let refused = nodes[1].propose_batch((0..20).map(|count| (count, vec![0; 90]))).await.unwrap_err();
-    assert!(matches!(refused, Error::TooLarge { bytes_max: 1000, .. }), "{refused:?}");
-    assert_eq!(nodes[1].propose_batch(sizes([1, 1, 90])).await, Ok(vec![1, 2, 3]));
+    let refused = nodes[1]
+        .propose_batch(sizes([1, 1, 200]))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(
+            refused,
+            Error::TooLarge {
+                bytes: 203,
+                bytes_max: 100
+            }
+        ),
+        "{refused:?}"
+    );
+    let refused = nodes[1]
+        .propose_batch((0..20).map(|count| (count, vec![0; 90])))
+        .await
+        .unwrap_err();
+    assert!(
+        matches!(
+            refused,
+            Error::TooLarge {
+                bytes_max: 1000,
+                ..
+            }
+        ),
+        "{refused:?}"
+    );
+    assert_eq!(
+        nodes[1].propose_batch(sizes([1, 1, 90])).await,
+        Ok(vec![1, 2, 3])
+    );
 }
 
 pub(crate) async fn full_budget_fails_try_propose_and_delays_propose<E: Engine>() {
-    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(2000);
+    let small = NodeConfig::default()
+        .request_bytes_max(4000)
+        .command_bytes_max(2000);
     let nodes = in_memory::<E>(&small);
     let node = &nodes[0];
-    let writes: Vec<_> = (0..50).map(|count| node.propose((count, vec![0; 1000]))).collect();
+    let writes: Vec<_> = (0..50)
+        .map(|count| node.propose((count, vec![0; 1000])))
+        .collect();
     let busy = node.try_propose((99, vec![0; 1000])).await;
     assert_eq!(busy, Err(Error::Busy { bytes_max: 4000 }));
     // Waiting requests are admitted in call order, not in poll order.
@@ -122,7 +181,9 @@ pub(crate) async fn full_budget_fails_try_propose_and_delays_propose<E: Engine>(
 
 /// A request as large as the whole budget is admitted at once, which proves that earlier requests released their shares.
 pub(crate) async fn finished_requests_release_their_budget<E: Engine>() {
-    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
+    let small = NodeConfig::default()
+        .request_bytes_max(4000)
+        .command_bytes_max(4000);
     let [node, b, c] = in_memory::<E>(&small);
     let propose_whole_budget = async || node.try_propose((0, vec![0; 3990])).await;
     assert_eq!(propose_whole_budget().await, Ok(1));
@@ -135,7 +196,9 @@ pub(crate) async fn finished_requests_release_their_budget<E: Engine>() {
     assert!(in_session.await.is_ok());
     assert_eq!(propose_whole_budget().await, Ok(204));
     for level in [ReadLevel::Linearizable, ReadLevel::AtLeast(Index(1))] {
-        let reads: Vec<_> = (0..100).map(|_| node.read_at(level, |ledger| ledger.0.len())).collect();
+        let reads: Vec<_> = (0..100)
+            .map(|_| node.read_at(level, |ledger| ledger.0.len()))
+            .collect();
         assert!(join_all(reads).await.iter().all(Result::is_ok));
     }
     assert_eq!(propose_whole_budget().await, Ok(205));
@@ -152,7 +215,9 @@ pub(crate) async fn finished_requests_release_their_budget<E: Engine>() {
 
 /// The task that proposed the waiting write does not poll it, and sends another request to the node.
 pub(crate) async fn unpolled_write_waiting_for_budget_blocks_no_other<E: Engine>() {
-    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
+    let small = NodeConfig::default()
+        .request_bytes_max(4000)
+        .command_bytes_max(4000);
     let nodes = in_memory::<E>(&small);
     let first = nodes[0].propose((1, vec![0; 3990]));
     let mut unpolled = Box::pin(nodes[0].propose((2, vec![0; 3990])));
@@ -176,7 +241,10 @@ pub(crate) async fn write_without_majority_is_not_acknowledged<E: Engine>() {
     b.shutdown().await;
     c.shutdown().await;
     let error = a.propose(number(2)).await.unwrap_err();
-    assert!(matches!(error, Error::NoLeader { .. } | Error::OutcomeUnknown { .. }), "{error:?}");
+    assert!(
+        matches!(error, Error::NoLeader { .. } | Error::OutcomeUnknown { .. }),
+        "{error:?}"
+    );
     // Once the node knows that there is no leader, a failed request certainly had no effect.
     let error = a.propose(number(3)).await.unwrap_err();
     assert!(!error.may_have_happened(), "{error:?}");
@@ -186,7 +254,9 @@ pub(crate) async fn write_without_majority_is_not_acknowledged<E: Engine>() {
 
 /// Shutdown also completes the requests that wait for budget, and all later requests.
 pub(crate) async fn shutdown_completes_all_requests<E: Engine>() {
-    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
+    let small = NodeConfig::default()
+        .request_bytes_max(4000)
+        .command_bytes_max(4000);
     let nodes = in_memory::<E>(&small);
     let node = leader(&nodes).await;
     let writes: Vec<_> = (0..100).map(|count| node.propose(number(count))).collect();
@@ -194,11 +264,17 @@ pub(crate) async fn shutdown_completes_all_requests<E: Engine>() {
     let mut writes: Vec<_> = writes.into_iter().map(Box::pin).collect();
     while !writes.is_empty() {
         let (response, _, rest) = select_all(writes).await;
-        assert!(!matches!(response, Err(Error::NoLeader { .. })), "{response:?}");
+        assert!(
+            !matches!(response, Err(Error::NoLeader { .. })),
+            "{response:?}"
+        );
         writes = rest;
     }
     for _ in 0..100 {
-        for stopped in [node.propose(number(1)).await, node.try_propose(number(1)).await] {
+        for stopped in [
+            node.propose(number(1)).await,
+            node.try_propose(number(1)).await,
+        ] {
             assert!(matches!(stopped, Err(Error::Stopped { .. })), "{stopped:?}");
         }
     }
@@ -206,33 +282,54 @@ pub(crate) async fn shutdown_completes_all_requests<E: Engine>() {
 }
 
 pub(crate) async fn request_waiting_for_budget_fails_on_runtime_shutdown<E: Engine>() {
-    let small = NodeConfig::default().request_bytes_max(4000).command_bytes_max(4000);
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let small = NodeConfig::default()
+        .request_bytes_max(4000)
+        .command_bytes_max(4000);
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()
+        .unwrap();
     let runtime_guard = runtime.enter();
     // The other members do not run.
-    let node = ledgers::<E>(1..=3).config(small).start_node(1, Ledger::default());
+    let node = ledgers::<E>(1..=3)
+        .config(small)
+        .start_node(1, Ledger::default());
     drop(runtime_guard);
     let in_flight = node.propose((0, vec![0; 3990]));
     let waiting = [(); 2].map(|()| node.propose(number(1)));
     runtime.shutdown_background();
     assert!(in_flight.await.is_err());
     for response in join_all(waiting).await {
-        assert!(matches!(response, Err(Error::Stopped { .. })), "{response:?}");
+        assert!(
+            matches!(response, Err(Error::Stopped { .. })),
+            "{response:?}"
+        );
     }
 }
 
 pub(crate) async fn last_write_is_applied_everywhere_without_heartbeat<E: Engine>() {
     let clock = Faulty::new(SystemClock::new(), FaultSwitch::default());
     let setup = ledgers::<E>(1..=3);
-    let nodes =
-        [1, 2, 3].map(|id| setup.builder(id, Ledger::default()).clock(clock.clone()).start().unwrap());
+    let nodes = [1, 2, 3].map(|id| {
+        setup
+            .builder(id, Ledger::default())
+            .clock(clock.clone())
+            .start()
+            .unwrap()
+    });
     let leader = leader(&nodes).await;
     clock.switch.stopped_at.set(clock.now()).unwrap();
     for _ in 0..100 {
         let (index, count) = leader.propose_indexed(number(7)).await.unwrap();
         for node in &nodes {
             let seen = node.read_at(ReadLevel::AtLeast(index), |ledger| ledger.0.len() as u64);
-            assert_eq!(tokio::time::timeout(Duration::from_secs(20), seen).await.unwrap(), Ok(count));
+            assert_eq!(
+                tokio::time::timeout(Duration::from_secs(20), seen)
+                    .await
+                    .unwrap(),
+                Ok(count)
+            );
         }
     }
 }

@@ -31,8 +31,14 @@ pub(crate) async fn backlog_of_entries_shares_a_transaction<E: Engine>() {
     probe.blocks.store(true, SeqCst);
     let before = probe.commits.load(SeqCst);
     add_all(&nodes[0], 0..40).await;
-    let last = nodes[0].read_barrier(ReadLevel::Linearizable).await.unwrap();
-    eventually("node 3 learns of the commit", async || nodes[2].status().commit >= last).await;
+    let last = nodes[0]
+        .read_barrier(ReadLevel::Linearizable)
+        .await
+        .unwrap();
+    eventually("node 3 learns of the commit", async || {
+        nodes[2].status().commit >= last
+    })
+    .await;
     probe.blocks.store(false, SeqCst);
     assert!(numbers(&nodes[2]).await.into_iter().eq(0..40));
     let commits = probe.commits.load(SeqCst) - before;
@@ -50,7 +56,10 @@ pub(crate) async fn checkpoint_copies_nothing_and_restart_restores_nothing<E: En
     node.shutdown().await;
     let node = site.start::<E>(1).await;
     assert!(numbers(&node).await.into_iter().eq(0..20));
-    assert_eq!((probe.commands.load(SeqCst), probe.exports.load(SeqCst)), (20, 0));
+    assert_eq!(
+        (probe.commands.load(SeqCst), probe.exports.load(SeqCst)),
+        (20, 0)
+    );
     assert_eq!(site.names(1), ["db-1"]);
     node.shutdown().await;
 }
@@ -58,7 +67,9 @@ pub(crate) async fn checkpoint_copies_nothing_and_restart_restores_nothing<E: En
 pub(crate) async fn session_after_restart_keeps_its_responses<E: Engine>() {
     for writes_commits in [false, true] {
         let site = Site::new(&[1]);
-        site.probe(1).commits_per_write.store(usize::from(writes_commits), SeqCst);
+        site.probe(1)
+            .commits_per_write
+            .store(usize::from(writes_commits), SeqCst);
         let mut node = site.start::<E>(1).await;
         let session = open_session(&node).await;
         for number in 0..6 {
@@ -68,7 +79,10 @@ pub(crate) async fn session_after_restart_keeps_its_responses<E: Engine>() {
             }
             node.shutdown().await;
             node = site.start::<E>(1).await;
-            assert_eq!(add_once(&node, session, number, number).await, number as usize + 1);
+            assert_eq!(
+                add_once(&node, session, number, number).await,
+                number as usize + 1
+            );
         }
         assert!(numbers(&node).await.into_iter().eq(0..6));
         node.shutdown().await;
@@ -80,16 +94,33 @@ pub(crate) async fn session_journal_under_many_commands_stays_small<E: Engine>()
     let node = site.start::<E>(1).await;
     let sessions = join_all((0..100).map(|_| open_session(&node))).await;
     for sequence in 0..60 {
-        join_all(sessions.iter().map(|session| add_once(&node, *session, sequence, 0))).await;
+        join_all(
+            sessions
+                .iter()
+                .map(|session| add_once(&node, *session, sequence, 0)),
+        )
+        .await;
     }
     node.take_snapshot().await.unwrap();
     node.shutdown().await;
     let state = site.state(1);
-    let record = |key| quorate::disk::DiskStateMachine::record(&*state, key).unwrap().unwrap_or_default();
+    let record = |key| {
+        quorate::disk::DiskStateMachine::record(&*state, key)
+            .unwrap()
+            .unwrap_or_default()
+    };
     let bytes: usize = (0..10_000).map(|key| record(key).len()).sum();
-    assert!(bytes < 100 << 10, "the records of 6,000 commands take {bytes} bytes");
+    assert!(
+        bytes < 100 << 10,
+        "the records of 6,000 commands take {bytes} bytes"
+    );
     let node = site.start_with::<E, _>(1, state).await.unwrap();
-    join_all(sessions.iter().map(|session| add_once(&node, *session, 59, 0))).await;
+    join_all(
+        sessions
+            .iter()
+            .map(|session| add_once(&node, *session, 59, 0)),
+    )
+    .await;
     assert_eq!(numbers(&node).await.len(), 6000);
     node.shutdown().await;
 }
@@ -113,7 +144,10 @@ pub(crate) async fn reads_run_beside_apply_and_each_other<E: Engine>() {
     probe.blocks.store(true, SeqCst);
     let write = node.propose(Command::Add(2));
     eventually("the command blocks", async || probe.is_blocked.load(SeqCst)).await;
-    assert_eq!(node.query(ReadLevel::AtLeast(Index::ZERO), ()).await, Ok(vec![0, 1]));
+    assert_eq!(
+        node.query(ReadLevel::AtLeast(Index::ZERO), ()).await,
+        Ok(vec![0, 1])
+    );
     probe.blocks.store(false, SeqCst);
     assert_eq!(write.await.unwrap().0, 3);
     node.shutdown().await;
@@ -123,11 +157,24 @@ pub(crate) async fn database_error_stops_node_and_keeps_its_type<E: Engine>() {
     let site = Site::new(&[1]);
     let node = site.start::<E>(1).await;
     site.probe(1).fails_commands.store(true, SeqCst);
-    assert!(node.propose(Command::Add(1)).await.unwrap_err().may_have_happened());
-    let Err(Error::Stopped { cause }) = node.run_until(std::future::pending::<()>()).await else { panic!() };
-    assert!(cause.contains("could not be applied: no storage space"), "{cause}");
+    assert!(
+        node.propose(Command::Add(1))
+            .await
+            .unwrap_err()
+            .may_have_happened()
+    );
+    let Err(Error::Stopped { cause }) = node.run_until(std::future::pending::<()>()).await else {
+        panic!()
+    };
+    assert!(
+        cause.contains("could not be applied: no storage space"),
+        "{cause}"
+    );
     let error = node.database_error().unwrap();
-    assert_eq!(error.downcast_ref().map(io::Error::kind), Some(io::ErrorKind::StorageFull));
+    assert_eq!(
+        error.downcast_ref().map(io::Error::kind),
+        Some(io::ErrorKind::StorageFull)
+    );
     node.shutdown().await;
     site.probe(1).fails_commands.store(false, SeqCst);
     let node = site.start::<E>(1).await;
@@ -158,10 +205,21 @@ pub(crate) async fn lagging_member_gets_files_and_keeps_no_copy<E: Engine>() {
     numbers(&nodes[2]).await;
     assert_eq!(add_once(&nodes[2], session, 0, 20).await, 21);
     assert!(numbers(&nodes[2]).await.into_iter().eq(0..21));
-    assert!(site.has_received_database(3), "the files were not moved into place");
-    eventually("the copies are removed", async || (1..=3).all(|id| site.names(id).len() <= 1)).await;
+    assert!(
+        site.has_received_database(3),
+        "the files were not moved into place"
+    );
+    eventually("the copies are removed", async || {
+        (1..=3).all(|id| site.names(id).len() <= 1)
+    })
+    .await;
     let snapshots = fs::read_dir(site.setup.directory(3).join("snapshots")).unwrap();
-    assert!(snapshots.map(|file| file.unwrap().metadata().unwrap().len()).sum::<u64>() < 64 << 10);
+    assert!(
+        snapshots
+            .map(|file| file.unwrap().metadata().unwrap().len())
+            .sum::<u64>()
+            < 64 << 10
+    );
     stop(nodes).await;
 }
 
@@ -171,13 +229,25 @@ pub(crate) async fn install_interrupted_completes_at_next_start<E: Engine>() {
     let state = site.state(3);
     site.probe(3).fails_opens.store(true, SeqCst);
     let node = site.start_with::<E, _>(3, state).await.unwrap();
-    let stopped = node.run_until(std::future::pending::<()>()).await.unwrap_err();
-    assert!(stopped.to_string().contains("cannot be opened"), "{stopped}");
+    let stopped = node
+        .run_until(std::future::pending::<()>())
+        .await
+        .unwrap_err();
+    assert!(
+        stopped.to_string().contains("cannot be opened"),
+        "{stopped}"
+    );
     node.shutdown().await;
     stop(nodes).await;
     site.probe(3).fails_opens.store(false, SeqCst);
     let node = site.start::<E>(3).await;
-    assert!(node.query(ReadLevel::AtLeast(Index::ZERO), ()).await.unwrap().into_iter().eq(0..20));
+    assert!(
+        node.query(ReadLevel::AtLeast(Index::ZERO), ())
+            .await
+            .unwrap()
+            .into_iter()
+            .eq(0..20)
+    );
     node.shutdown().await;
 }
 
@@ -185,7 +255,8 @@ pub(crate) async fn install_interrupted_completes_at_next_start<E: Engine>() {
 async fn start_from<E: Engine>(site: &Site, id: u64, numbers: &[u64]) -> DiskNode {
     let initial = site.setup.directory(format!("initial-{id}"));
     <DiskJobs>::create(&initial, numbers).unwrap();
-    let state = OnDisk::open_with_initial(site.state_directory(id), initial, site.opener(id)).unwrap();
+    let state =
+        OnDisk::open_with_initial(site.state_directory(id), initial, site.opener(id)).unwrap();
     site.start_with::<E, _>(id, state).await.unwrap()
 }
 
@@ -215,7 +286,12 @@ fn initial_files_deleted_before_first_command_keep_database() {
     let site = Site::new(&[1]);
     let initial = site.setup.directory("initial");
     let open = || OnDisk::open_with_initial(site.state_directory(1), &initial, site.opener(1));
-    assert!(open().unwrap_err().to_string().contains("cannot be the initial database"));
+    assert!(
+        open()
+            .unwrap_err()
+            .to_string()
+            .contains("cannot be the initial database")
+    );
     <DiskJobs>::create(&initial, &[7]).unwrap();
     drop(open().unwrap());
     fs::remove_file(initial.join("jobs.json")).unwrap();
@@ -224,7 +300,10 @@ fn initial_files_deleted_before_first_command_keep_database() {
 
 pub(crate) async fn initial_databases_that_differ_prevent_the_bootstrap<E: Engine>() {
     let site = Site::new(&[1, 2, 3]);
-    let mut nodes = vec![start_from::<E>(&site, 1, &[7]).await, start_from::<E>(&site, 2, &[7]).await];
+    let mut nodes = vec![
+        start_from::<E>(&site, 1, &[7]).await,
+        start_from::<E>(&site, 2, &[7]).await,
+    ];
     for wrong in [None, Some(8)] {
         let node = match wrong {
             Some(number) => start_from::<E>(&site, 3, &[number]).await,

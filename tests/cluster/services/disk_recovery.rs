@@ -25,7 +25,13 @@ use super::site::{Site, add_once, numbers, open_session};
 fn new_cluster() -> (Site, NewCluster) {
     let mut site = Site::new(&[1, 2, 3]);
     site.setup.name = "new";
-    (site, NewCluster { name: "new".to_owned(), members: [1, 2, 3].map(NodeId).to_vec() })
+    (
+        site,
+        NewCluster {
+            name: "new".to_owned(),
+            members: [1, 2, 3].map(NodeId).to_vec(),
+        },
+    )
 }
 
 /// Asserts that the cluster at `site` has the numbers below 10, and keeps further numbers across a restart.
@@ -51,7 +57,15 @@ pub(crate) async fn backup_restores_data_and_sessions<E: Engine>() {
     let (site, new) = new_cluster();
     for id in 1..=3 {
         let to = (NodeId(id), site.setup.log(id));
-        restore_backup::<E, _>("jobs", Cursor::new(backup.clone()), &new, to, site.state(id)).await.unwrap();
+        restore_backup::<E, _>(
+            "jobs",
+            Cursor::new(backup.clone()),
+            &new,
+            to,
+            site.state(id),
+        )
+        .await
+        .unwrap();
     }
     let again = restore_backup::<E, _>(
         "jobs",
@@ -60,7 +74,13 @@ pub(crate) async fn backup_restores_data_and_sessions<E: Engine>() {
         (NodeId(1), site.setup.log(4)),
         site.state(1),
     );
-    assert!(again.await.unwrap_err().to_string().contains("a state of its own"));
+    assert!(
+        again
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("a state of its own")
+    );
     let nodes = site.start_all::<E>().await;
     assert_eq!(add_once(&nodes[1], session, 0, 9).await, 10);
     stop(nodes).await;
@@ -76,12 +96,26 @@ pub(crate) async fn restore_beside_damaged_database_replaces_database<E: Engine>
     let (site, new) = new_cluster();
     for id in 1..=3 {
         copy_directory(&old.state_directory(1), &site.state_directory(id));
-        let name = site.names(id).into_iter().find(|name| name.starts_with("db-")).unwrap();
+        let name = site
+            .names(id)
+            .into_iter()
+            .find(|name| name.starts_with("db-"))
+            .unwrap();
         let file = site.state_directory(id).join(name).join("jobs.json");
-        fs::write(&file, fs::read_to_string(&file).unwrap().replacen("[0,1,", "[0,99,", 1)).unwrap();
+        fs::write(
+            &file,
+            fs::read_to_string(&file)
+                .unwrap()
+                .replacen("[0,1,", "[0,99,", 1),
+        )
+        .unwrap();
         let opened = OpenBackup::open(Cursor::new(backup.clone())).await.unwrap();
         opened
-            .restore_unchecked(EngineKind::of::<E>(), &new, (NodeId(id), site.setup.log(id)))
+            .restore_unchecked(
+                EngineKind::of::<E>(),
+                &new,
+                (NodeId(id), site.setup.log(id)),
+            )
             .await
             .unwrap();
     }
@@ -95,17 +129,30 @@ pub(crate) async fn unsafe_recovery_from_copy_of_database_keeps_data<E: Engine>(
     node.take_snapshot().await.unwrap();
     add_all(&node, 5..10).await;
     node.shutdown().await;
-    let ((site, new), survivor) =
-        (new_cluster(), UnsafeRecovery::<E, _>::open("jobs", 1, old.setup.log(1)).await.unwrap());
+    let ((site, new), survivor) = (
+        new_cluster(),
+        UnsafeRecovery::<E, _>::open("jobs", 1, old.setup.log(1))
+            .await
+            .unwrap(),
+    );
     for id in 1..=3 {
         copy_directory(&old.state_directory(1), &site.state_directory(id));
         survivor
-            .unsafe_bootstrap(&new, (NodeId(id), site.setup.log(id)), survivor.store(), site.state(id))
+            .unsafe_bootstrap(
+                &new,
+                (NodeId(id), site.setup.log(id)),
+                survivor.store(),
+                site.state(id),
+            )
             .await
             .unwrap();
     }
     drop(survivor);
-    let refused = old.start_with::<E, _>(1, site.state(1)).await.unwrap_err().to_string();
+    let refused = old
+        .start_with::<E, _>(1, site.state(1))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("for a new cluster"), "{refused}");
     assert_continues::<E>(&site).await;
 }
@@ -114,14 +161,19 @@ pub(crate) async fn unsafe_recovery_from_copy_of_database_keeps_data<E: Engine>(
 pub(crate) async fn installed_copy_gets_version_of_its_content<E: Engine>() {
     let old = Site::new(&[1]).with_version(1);
     let (node, mut backup) = (old.start::<E>(1).await, Vec::new());
-    eventually("the version is agreed", async || node.propose(Command::Pop).await.is_ok()).await;
+    eventually("the version is agreed", async || {
+        node.propose(Command::Pop).await.is_ok()
+    })
+    .await;
     node.backup(&mut backup).await.unwrap();
     node.shutdown().await;
     let (site, new) = new_cluster();
     let site = site.with_version(1);
     let (to, state) = ((NodeId(1), site.setup.log(1)), site.state(1));
     site.probe(1).batch_versions.lock().unwrap().clear();
-    restore_backup::<E, _>("jobs", Cursor::new(backup), &new, to, state).await.unwrap();
+    restore_backup::<E, _>("jobs", Cursor::new(backup), &new, to, state)
+        .await
+        .unwrap();
     assert_eq!(*site.probe(1).batch_versions.lock().unwrap(), [1]);
 }
 
@@ -139,16 +191,24 @@ pub(crate) async fn unsafe_recovery_keeps_entries_that_only_database_has<E: Engi
     for is_deferred in [false, true] {
         let config = FileLogConfig::default().confirmed(RecoveryMode::AcceptMoved);
         let log = FileLog::open_with_config(old.setup.directory("short"), config).unwrap();
-        let ((site, new), survivor) =
-            (new_cluster(), UnsafeRecovery::<E, _>::open("jobs", 1, log).await.unwrap());
+        let ((site, new), survivor) = (
+            new_cluster(),
+            UnsafeRecovery::<E, _>::open("jobs", 1, log).await.unwrap(),
+        );
         assert!(survivor.last() < applied);
         for id in 1..=3 {
             copy_directory(&old.state_directory(1), &site.state_directory(id));
             let to = (NodeId(id), site.setup.log(id));
             if is_deferred {
-                survivor.unsafe_bootstrap_deferred(&new, to, survivor.store()).await.unwrap();
+                survivor
+                    .unsafe_bootstrap_deferred(&new, to, survivor.store())
+                    .await
+                    .unwrap();
             } else {
-                survivor.unsafe_bootstrap(&new, to, survivor.store(), site.state(id)).await.unwrap();
+                survivor
+                    .unsafe_bootstrap(&new, to, survivor.store(), site.state(id))
+                    .await
+                    .unwrap();
             }
         }
         // A stop before the bootstrap must not lose the position of the database.
@@ -192,7 +252,10 @@ pub(crate) async fn database_whose_files_are_lost_is_set_aside_and_fetched<E: En
 
 pub(crate) async fn service_in_memory_moves_to_disk_by_import<E: Engine>() {
     let site = Site::new(&[1]);
-    let node = site.start_with::<E, Jobs>(1, Jobs::default()).await.unwrap();
+    let node = site
+        .start_with::<E, Jobs>(1, Jobs::default())
+        .await
+        .unwrap();
     let session = open_session(&node).await;
     for number in 0..10 {
         add_once(&node, session, number, number).await;
@@ -205,15 +268,27 @@ pub(crate) async fn service_in_memory_moves_to_disk_by_import<E: Engine>() {
     assert_eq!(add_once(&node, session, 8, 8).await, 9);
     node.take_snapshot().await.unwrap();
     node.shutdown().await;
-    let refused = site.start_with::<E, Jobs>(1, Jobs::default()).await.unwrap_err().to_string();
-    assert!(refused.contains("the snapshot holds a database"), "{refused}");
+    let refused = site
+        .start_with::<E, Jobs>(1, Jobs::default())
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refused.contains("the snapshot holds a database"),
+        "{refused}"
+    );
     assert_continues::<E>(&site).await;
 }
 
 #[test]
 fn snapshot_in_memory_at_index_zero_is_imported() {
-    let initial: Jobs = Jobs { numbers: vec![7, 8], ..Jobs::default() };
-    let point = Applier::new(initial, Membership::default()).snapshot().unwrap();
+    let initial: Jobs = Jobs {
+        numbers: vec![7, 8],
+        ..Jobs::default()
+    };
+    let point = Applier::new(initial, Membership::default())
+        .snapshot()
+        .unwrap();
     let mark = point.mark.clone();
     assert_eq!(mark.index, Index::ZERO);
     let mut bytes = Vec::new();
@@ -233,19 +308,37 @@ pub(crate) async fn database_lost_or_foreign_is_refused_with_remedy<E: Engine>()
         node.take_snapshot().await.unwrap();
         node.shutdown().await;
     }
-    for (state, problem) in [(other.state(1), "belongs to cluster ID"), (site.state(2), "lacks entries")] {
-        let refused = site.start_with::<E, _>(1, state).await.unwrap_err().to_string();
-        assert!(refused.contains(problem) && refused.contains("add it again"), "{refused}");
+    for (state, problem) in [
+        (other.state(1), "belongs to cluster ID"),
+        (site.state(2), "lacks entries"),
+    ] {
+        let refused = site
+            .start_with::<E, _>(1, state)
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(
+            refused.contains(problem) && refused.contains("add it again"),
+            "{refused}"
+        );
     }
     fs::remove_dir_all(site.setup.directory(1)).unwrap();
-    let refused = site.start_with::<E, _>(1, site.state(1)).await.unwrap_err().to_string();
+    let refused = site
+        .start_with::<E, _>(1, site.state(1))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("the log ends at 0"), "{refused}");
 }
 
 #[test]
 fn open_directory_in_use_or_with_foreign_files_fails() {
     let site = Site::new(&[1]);
-    let error = |directory: &Path| OnDisk::open(directory, site.opener(1)).unwrap_err().to_string();
+    let error = |directory: &Path| {
+        OnDisk::open(directory, site.opener(1))
+            .unwrap_err()
+            .to_string()
+    };
     let _state = site.state(1);
     assert!(error(&site.state_directory(1)).contains("in use"));
     assert!(error(site.setup.root()).contains("open_with_initial"));
@@ -276,6 +369,11 @@ fn open_database_that_drops_records_fails() {
         }
     }
 
-    let error = OnDisk::open(tempfile::tempdir().unwrap(), |_| Ok(Forgetful)).unwrap_err().to_string();
-    assert!(error.contains("must store and commit each record"), "{error}");
+    let error = OnDisk::open(tempfile::tempdir().unwrap(), |_| Ok(Forgetful))
+        .unwrap_err()
+        .to_string();
+    assert!(
+        error.contains("must store and commit each record"),
+        "{error}"
+    );
 }

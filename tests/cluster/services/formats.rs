@@ -29,38 +29,81 @@ async fn write(to: &Path) {
     for number in [0, 1, 1, 2] {
         add_once(&node, session, number, number).await;
     }
-    while node.members_with_labels(ReadLevel::Linearizable).await.unwrap()[0].labels.is_empty() {}
+    while node
+        .members_with_labels(ReadLevel::Linearizable)
+        .await
+        .unwrap()[0]
+        .labels
+        .is_empty()
+    {}
     node.backup(&mut backup).await.unwrap();
     node.shutdown().await;
     fs::create_dir_all(to).unwrap();
-    fs::copy(site.state_directory(1).join("db-1/jobs.json"), to.join("jobs.json")).unwrap();
+    fs::copy(
+        site.state_directory(1).join("db-1/jobs.json"),
+        to.join("jobs.json"),
+    )
+    .unwrap();
     fs::write(to.join("backup"), backup).unwrap();
-    fs::write(to.join("session.json"), serde_json::to_vec(&session).unwrap()).unwrap();
+    fs::write(
+        to.join("session.json"),
+        serde_json::to_vec(&session).unwrap(),
+    )
+    .unwrap();
 }
 
 /// Checks the data that [`write`] has written. `cached_response` is what the service responded to the number 1.
 async fn check(data: &Path, cached_response: impl Payload) {
     let mut site = Site::new(&[1]);
     fs::create_dir_all(site.state_directory(2).join("db-1")).unwrap();
-    fs::copy(data.join("jobs.json"), site.state_directory(2).join("db-1/jobs.json")).unwrap();
+    fs::copy(
+        data.join("jobs.json"),
+        site.state_directory(2).join("db-1/jobs.json"),
+    )
+    .unwrap();
     let mut applier = Applier::open(site.state(2), Membership::default()).unwrap();
     assert_eq!(applier.members()[0].labels["zone"], "a");
     // The entry has no log time, so the session has not expired at any later date.
-    let session: SessionId = serde_json::from_slice(&fs::read(data.join("session.json")).unwrap()).unwrap();
-    let (op, mut body) = (SessionOp::Command { session, sequence: 1, acknowledged: 0 }, BytesMut::new());
+    let session: SessionId =
+        serde_json::from_slice(&fs::read(data.join("session.json")).unwrap()).unwrap();
+    let (op, mut body) = (
+        SessionOp::Command {
+            session,
+            sequence: 1,
+            acknowledged: 0,
+        },
+        BytesMut::new(),
+    );
     Commands::push_in_session(&mut body, &op, &Command::Add(1).into_bytes().unwrap()).unwrap();
-    let mut retry = Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body.freeze());
+    let mut retry = Entry::new(
+        EntryKind::Sessions,
+        1,
+        ProposalId::default(),
+        LogTime::ZERO,
+        body.freeze(),
+    );
     retry.index = applier.applied().next();
-    let cached = Reply::Session(Ok(SessionAnswer::Answered(cached_response.into_bytes().unwrap())));
+    let cached = Reply::Session(Ok(SessionAnswer::Answered(
+        cached_response.into_bytes().unwrap(),
+    )));
     assert_eq!(applier.apply_all(&[retry]).unwrap(), [[cached]]);
     assert_eq!(applier.machine().jobs().numbers, [0, 1, 2]);
 
     site.setup.name = "new";
-    let new = NewCluster { name: "new".to_owned(), members: vec![NodeId(1)] };
+    let new = NewCluster {
+        name: "new".to_owned(),
+        members: vec![NodeId(1)],
+    };
     let backup = Cursor::new(fs::read(data.join("backup")).unwrap());
-    restore_backup::<Raft, _>("jobs", backup, &new, (NodeId(1), site.setup.log(1)), site.state(1))
-        .await
-        .unwrap();
+    restore_backup::<Raft, _>(
+        "jobs",
+        backup,
+        &new,
+        (NodeId(1), site.setup.log(1)),
+        site.state(1),
+    )
+    .await
+    .unwrap();
     let node = site.start::<Raft>(1).await;
     assert_eq!(numbers(&node).await, [0, 1, 2]);
     node.shutdown().await;
@@ -70,10 +113,14 @@ async fn check(data: &Path, cached_response: impl Payload) {
 fn data_of_every_format_opens() {
     tests::in_time(180, async {
         let temporary = tempfile::tempdir().unwrap();
-        let current =
-            std::env::var_os("QUORATE_WRITE_DATA").map_or(temporary.path().to_owned(), PathBuf::from);
+        let current = std::env::var_os("QUORATE_WRITE_DATA")
+            .map_or(temporary.path().to_owned(), PathBuf::from);
         write(&current).await;
         check(&current, (2_usize, "x".to_owned())).await;
-        check(&tests::root().join("tests/cluster/services/data/2098d7d"), 2_usize).await;
+        check(
+            &tests::root().join("tests/cluster/services/data/2098d7d"),
+            2_usize,
+        )
+        .await;
     });
 }

@@ -31,13 +31,26 @@ impl Site {
             .keep_bytes(0)
             .keep_bytes_max(1 << 20)
             .request_deadline(Duration::from_secs(20));
-        let setup = ClusterSetup::new("jobs", members.to_vec()).config(config).on_files();
-        Self { setup, probes: Default::default() }
+        let setup = ClusterSetup::new("jobs", members.to_vec())
+            .config(config)
+            .on_files();
+        Self {
+            setup,
+            probes: Default::default(),
+        }
     }
 
     /// Makes the programs of all nodes support `version`.
     pub(crate) fn with_version(self, version: u32) -> Self {
-        Self { probes: std::array::from_fn(|_| Arc::new(Probe { version, ..Probe::default() })), ..self }
+        Self {
+            probes: std::array::from_fn(|_| {
+                Arc::new(Probe {
+                    version,
+                    ..Probe::default()
+                })
+            }),
+            ..self
+        }
     }
 
     pub(crate) fn probe(&self, id: u64) -> &Probe {
@@ -60,7 +73,9 @@ impl Site {
     /// Returns whether the database of node `id` has a file that only an export creates. With Paxos, several members may send a database.
     pub(crate) fn has_received_database(&self, id: u64) -> bool {
         let has_padding = |name: &str| self.state_directory(id).join(name).join("padding").exists();
-        self.names(id).iter().any(|name| name.starts_with("db-") && has_padding(name))
+        self.names(id)
+            .iter()
+            .any(|name| name.starts_with("db-") && has_padding(name))
     }
 
     pub(crate) fn opener(&self, id: u64) -> impl Fn(&Path) -> Result<DiskJobs, DiskError> + use<> {
@@ -77,7 +92,11 @@ impl Site {
         id: u64,
         state: S,
     ) -> Result<Node<S>, StartError> {
-        self.setup.builder(id, state).engine::<E>().start_async().await
+        self.setup
+            .builder(id, state)
+            .engine::<E>()
+            .start_async()
+            .await
     }
 
     pub(crate) async fn start<E: Engine>(&self, id: u64) -> DiskNode {
@@ -113,10 +132,16 @@ pub(crate) async fn add_once<S: StateMachine>(
     number: u64,
 ) -> usize {
     let command: Bytes = Command::Add(number).into_bytes().unwrap();
-    let op = SessionOp::Command { session, sequence, acknowledged: sequence.saturating_sub(3) };
+    let op = SessionOp::Command {
+        session,
+        sequence,
+        acknowledged: sequence.saturating_sub(3),
+    };
     loop {
         match node.propose_in_session(op, command.clone()).await {
-            Ok((_, SessionAnswer::Answered(response))) => return Response::decode(response).unwrap().0,
+            Ok((_, SessionAnswer::Answered(response))) => {
+                return Response::decode(response).unwrap().0;
+            }
             Err(Error::OutcomeUnknown { .. }) => {}
             other => panic!("no response: {other:?}"),
         }

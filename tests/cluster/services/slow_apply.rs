@@ -26,11 +26,17 @@ pub(crate) async fn requests_during_slow_apply_time_out_with_that_cause<E: Engin
     let (node, probe) = (site.start::<E>(1).await, site.probe(1));
     while node.read_barrier(ReadLevel::Linearizable).await.is_err() {}
     probe.blocks.store(true, SeqCst);
-    let writes = (node.propose(Command::Add(0)), node.propose_batch([1, 2].map(Command::Add)));
+    let writes = (
+        node.propose(Command::Add(0)),
+        node.propose_batch([1, 2].map(Command::Add)),
+    );
     eventually("the command blocks", async || probe.is_blocked.load(SeqCst)).await;
     let read = node.read(|_| ());
     for error in [writes.0.await.unwrap_err(), writes.1.await.unwrap_err()] {
-        assert!(error.may_have_happened() && error.to_string().contains("applies slowly"), "{error}");
+        assert!(
+            error.may_have_happened() && error.to_string().contains("applies slowly"),
+            "{error}"
+        );
     }
     assert!(matches!(read.await, Err(Error::Lagging { .. })));
     probe.blocks.store(false, SeqCst);
@@ -40,12 +46,21 @@ pub(crate) async fn requests_during_slow_apply_time_out_with_that_cause<E: Engin
 
 pub(crate) async fn read_behind_slow_read_times_out_without_running<E: Engine>() {
     let site = short_timeout();
-    let node = site.start_with::<E, Jobs>(1, Jobs::default()).await.unwrap();
+    let node = site
+        .start_with::<E, Jobs>(1, Jobs::default())
+        .await
+        .unwrap();
     let (local, (release, released)) = (ReadLevel::AtLeast(Index::ZERO), mpsc::channel::<()>());
-    let (slow, has_run) = (node.read_at(local, move |_| released.recv()), Arc::new(AtomicBool::new(false)));
+    let (slow, has_run) = (
+        node.read_at(local, move |_| released.recv()),
+        Arc::new(AtomicBool::new(false)),
+    );
     let flag = has_run.clone();
     let queued = node.read_at(local, move |_| flag.store(true, SeqCst));
-    assert!(node.read_barrier(local).await.is_ok(), "a barrier does not wait for the state machine's thread");
+    assert!(
+        node.read_barrier(local).await.is_ok(),
+        "a barrier does not wait for the state machine's thread"
+    );
     assert!(matches!(queued.await, Err(Error::Lagging { .. })));
     release.send(()).unwrap();
     assert_eq!(slow.await, Ok(Ok(())));
@@ -64,12 +79,17 @@ pub(crate) async fn learner_with_slow_state_machine_is_not_promoted<E: Engine>()
     site.probe(2).blocks.store(true, SeqCst);
     add_all(&nodes[0], 0..3).await;
     nodes[0].add_learner(2, "").await.unwrap();
-    eventually("the learner has the log", async || nodes[1].status().commit >= nodes[0].status().commit)
-        .await;
+    eventually("the learner has the log", async || {
+        nodes[1].status().commit >= nodes[0].status().commit
+    })
+    .await;
     let mut promotion = Box::pin(nodes[0].promote(2));
     let early = tokio::time::timeout(Duration::from_secs(2), &mut promotion).await;
     site.probe(2).blocks.store(false, SeqCst);
-    assert!(early.is_err(), "the promotion ended while the learner applied nothing: {early:?}");
+    assert!(
+        early.is_err(),
+        "the promotion ended while the learner applied nothing: {early:?}"
+    );
     promotion.await.unwrap();
     assert!(nodes[0].members().await.unwrap().is_voter(NodeId(2)));
     stop(nodes).await;

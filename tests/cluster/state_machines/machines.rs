@@ -43,7 +43,10 @@ impl StateMachine for Persistent {
         let mut state = self.0.lock().unwrap();
         for command in commands {
             let (at, number) = command?;
-            assert!(at.index > state.upto || at.offset > 0, "{at:?} is applied again");
+            assert!(
+                at.index > state.upto || at.offset > 0,
+                "{at:?} is applied again"
+            );
             state.upto = at.index;
             state.numbers.push(number);
             reply(state.numbers.len() as u64);
@@ -68,8 +71,12 @@ impl StateMachine for Persistent {
 }
 
 fn persistent<E: Engine>(dir: &Path, machine: Persistent) -> Result<Node<Persistent>, StartError> {
-    let eager = NodeConfig::default().snapshot_every_entries(7).keep_bytes(0);
-    let node = lone_node("diary", machine).storage(FileLog::open(dir)?).engine::<E>();
+    let eager = NodeConfig::default()
+        .snapshot_every_entries(7)
+        .keep_bytes(0);
+    let node = lone_node("diary", machine)
+        .storage(FileLog::open(dir)?)
+        .engine::<E>();
     node.config(eager).start()
 }
 
@@ -80,22 +87,32 @@ pub(crate) async fn persistent_machine_after_restart_is_not_replayed<E: Engine>(
         for number in incarnation * 10..incarnation * 10 + 10 {
             assert_eq!(node.propose(number).await, Ok(number + 1));
         }
-        let state = node.read(|persistent| persistent.0.lock().unwrap().numbers.clone()).await;
+        let state = node
+            .read(|persistent| persistent.0.lock().unwrap().numbers.clone())
+            .await;
         assert_eq!(state, Ok((0..incarnation * 10 + 10).collect()));
-        let refused = node.propose_in_session(SessionOp::Open { idle_max_ms: 1000 }, Bytes::new()).await;
+        let refused = node
+            .propose_in_session(SessionOp::Open { idle_max_ms: 1000 }, Bytes::new())
+            .await;
         assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");
         node.shutdown().await;
     }
 }
 
 pub(crate) async fn persistent_machine_ahead_of_log_fails_to_start<E: Engine>() {
-    let (dir, other, machine) =
-        (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap(), Persistent::default());
+    let (dir, other, machine) = (
+        tempfile::tempdir().unwrap(),
+        tempfile::tempdir().unwrap(),
+        Persistent::default(),
+    );
     let node = persistent::<E>(dir.path(), machine.clone()).unwrap();
     node.propose(1).await.unwrap();
     node.shutdown().await;
     let refused = persistent::<E>(other.path(), machine).unwrap_err();
-    assert!(refused.to_string().contains("but the log ends at 0"), "{refused}");
+    assert!(
+        refused.to_string().contains("but the log ends at 0"),
+        "{refused}"
+    );
 }
 
 /// A state machine that cannot restore its own snapshots.
@@ -126,18 +143,33 @@ impl StateMachine for Unrestorable {
 }
 
 pub(crate) async fn unreadable_snapshot_prevents_log_compaction<E: Engine>() {
-    let eager = NodeConfig::default().snapshot_every_entries(5).keep_bytes(0);
-    let setup = ClusterSetup::<E>::new("forgetful", [1]).config(eager).on_files();
+    let eager = NodeConfig::default()
+        .snapshot_every_entries(5)
+        .keep_bytes(0);
+    let setup = ClusterSetup::<E>::new("forgetful", [1])
+        .config(eager)
+        .on_files();
     for incarnation in 0..2 {
         let builder = setup.builder(1, Unrestorable::default());
         // Debug builds verify snapshots by default.
-        let builder = if cfg!(debug_assertions) { builder } else { builder.verify_snapshots() };
+        let builder = if cfg!(debug_assertions) {
+            builder
+        } else {
+            builder.verify_snapshots()
+        };
         let node = builder.start().unwrap();
         for add in 1..=20 {
-            assert_eq!(node.propose(1).await, Ok(incarnation * 20 + add), "nothing is lost");
+            assert_eq!(
+                node.propose(1).await,
+                Ok(incarnation * 20 + add),
+                "nothing is lost"
+            );
         }
         let refused = node.take_snapshot().await.unwrap_err();
-        assert!(refused.to_string().contains("its last field is missing"), "{refused}");
+        assert!(
+            refused.to_string().contains("its last field is missing"),
+            "{refused}"
+        );
         // The status may lag behind the response.
         let warning = wait_for_warning(&node, "the log keeps growing").await;
         assert!(warning.contains("missing"), "{warning}");
@@ -159,7 +191,11 @@ impl StateMachine for Sum {
     type Response = u64;
 
     fn apply(&mut self, _: ApplyContext, add: u64) -> u64 {
-        self.sum += if self.diverges_at == Some(add) { 1 } else { add };
+        self.sum += if self.diverges_at == Some(add) {
+            1
+        } else {
+            add
+        };
         self.sum
     }
 
@@ -171,14 +207,25 @@ impl StateMachine for Sum {
 }
 
 pub(crate) async fn diverged_replica_stops_and_names_entry<E: Engine>() {
-    let setup = ClusterSetup::<E>::new("sums", 1..=3).config(NodeConfig::default().compare_every_entries(5));
-    let nodes =
-        [1, 2, 3].map(|id| setup.start_node(id, Sum { sum: 0, diverges_at: (id == 2).then_some(13) }));
+    let setup = ClusterSetup::<E>::new("sums", 1..=3)
+        .config(NodeConfig::default().compare_every_entries(5));
+    let nodes = [1, 2, 3].map(|id| {
+        setup.start_node(
+            id,
+            Sum {
+                sum: 0,
+                diverges_at: (id == 2).then_some(13),
+            },
+        )
+    });
     let healthy = &nodes[0];
     for add in 0..13 {
         healthy.propose(add).await.unwrap();
     }
-    assert!(nodes.iter().all(|node| node.status().stopped.is_none()), "equal states stop nobody");
+    assert!(
+        nodes.iter().all(|node| node.status().stopped.is_none()),
+        "equal states stop nobody"
+    );
     let mut status = nodes[1].watch();
     let mut add = 13;
     while status.borrow_and_update().stopped.is_none() {
@@ -188,7 +235,10 @@ pub(crate) async fn diverged_replica_stops_and_names_entry<E: Engine>() {
         assert!(add < 10_000, "the difference is never found");
     }
     let cause = nodes[1].status().stopped.unwrap();
-    assert!(cause.contains("the state after entry") && cause.contains("that of a majority"), "{cause}");
+    assert!(
+        cause.contains("the state after entry") && cause.contains("that of a majority"),
+        "{cause}"
+    );
     for node in [&nodes[0], &nodes[2]] {
         while node.propose(1).await.is_err() {}
         assert_eq!(node.status().stopped, None);

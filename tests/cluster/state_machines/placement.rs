@@ -36,13 +36,21 @@ impl StateMachine for Sleeper {
 }
 
 fn start<E: Engine>(sleeper: Sleeper, config: NodeConfig) -> Node<Sleeper> {
-    lone_node("sleeper", sleeper).engine::<E>().config(config).start().unwrap()
+    lone_node("sleeper", sleeper)
+        .engine::<E>()
+        .config(config)
+        .start()
+        .unwrap()
 }
 
 /// Returns a configuration with this heartbeat interval. An inline batch may take half of the interval.
 fn with_heartbeat(heartbeat: Duration) -> NodeConfig {
-    let config = NodeConfig::default().heartbeat(heartbeat).request_timeout(heartbeat * 100);
-    config.election_timeout_min(heartbeat * 2).election_timeout_max(heartbeat * 2)
+    let config = NodeConfig::default()
+        .heartbeat(heartbeat)
+        .request_timeout(heartbeat * 100);
+    config
+        .election_timeout_min(heartbeat * 2)
+        .election_timeout_max(heartbeat * 2)
 }
 
 /// Applies a command that takes `ms`. Returns whether it ran on this thread, which is the runtime's only thread.
@@ -52,8 +60,14 @@ async fn runs_inline(node: &Node<Sleeper>, ms: u64) -> bool {
 
 pub(crate) async fn nonblocking_machine_slow_batch_moves_to_thread_permanently<E: Engine>() {
     let node = start::<E>(Sleeper(0), with_heartbeat(Duration::from_secs(2)));
-    assert!(runs_inline(&node, 0).await, "the first command runs on the node's task");
-    assert!(runs_inline(&node, 10).await, "a short batch changes nothing");
+    assert!(
+        runs_inline(&node, 0).await,
+        "the first command runs on the node's task"
+    );
+    assert!(
+        runs_inline(&node, 10).await,
+        "a short batch changes nothing"
+    );
     assert!(runs_inline(&node, 1100).await);
     for _ in 0..1000 {
         assert!(!runs_inline(&node, 0).await);
@@ -63,7 +77,10 @@ pub(crate) async fn nonblocking_machine_slow_batch_moves_to_thread_permanently<E
 }
 
 pub(crate) async fn nonblocking_machine_may_block_moves_to_thread_permanently<E: Engine>() {
-    let node = start::<E>(Sleeper(BLOCKING.start - 1), with_heartbeat(Duration::from_secs(2)));
+    let node = start::<E>(
+        Sleeper(BLOCKING.start - 1),
+        with_heartbeat(Duration::from_secs(2)),
+    );
     assert!(runs_inline(&node, 0).await);
     for _ in BLOCKING.start..BLOCKING.end + 1000 {
         assert!(!runs_inline(&node, 0).await);
@@ -71,7 +88,10 @@ pub(crate) async fn nonblocking_machine_may_block_moves_to_thread_permanently<E:
 }
 
 pub(crate) async fn machine_with_apply_on_thread_stays_on_thread<E: Engine>() {
-    let node = start::<E>(Sleeper(0), NodeConfig::default().apply_on(Some(ApplyOn::Thread)));
+    let node = start::<E>(
+        Sleeper(0),
+        NodeConfig::default().apply_on(Some(ApplyOn::Thread)),
+    );
     let (_, first) = node.propose(0).await.unwrap();
     assert_ne!(first, format!("{:?}", thread::current().id()));
     for count in 2..3000 {
@@ -80,7 +100,9 @@ pub(crate) async fn machine_with_apply_on_thread_stays_on_thread<E: Engine>() {
 }
 
 pub(crate) async fn inline_machine_during_snapshot_applies_inline<E: Engine>() {
-    let config = NodeConfig::default().apply_on(Some(ApplyOn::Inline)).snapshot_every_entries(10);
+    let config = NodeConfig::default()
+        .apply_on(Some(ApplyOn::Inline))
+        .snapshot_every_entries(10);
     let node = start::<E>(Sleeper(0), config);
     let here = format!("{:?}", thread::current().id());
     let mut written = 0;

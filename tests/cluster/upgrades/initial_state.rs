@@ -32,8 +32,10 @@ struct Gate {
 }
 
 fn wait_at_gate<S: Serializer>(gate: &Arc<Gate>, into: S) -> Result<S::Ok, S::Error> {
-    let mut left =
-        gate.changed.wait_while(gate.writes_left.lock().unwrap(), |left| *left == Some(0)).unwrap();
+    let mut left = gate
+        .changed
+        .wait_while(gate.writes_left.lock().unwrap(), |left| *left == Some(0))
+        .unwrap();
     *left = left.map(|left| left - 1);
     into.serialize_unit()
 }
@@ -47,7 +49,10 @@ impl Gate {
 
 impl Slow {
     fn of(jobs: &[&str]) -> Self {
-        Self { jobs: owned(jobs), gate: Arc::default() }
+        Self {
+            jobs: owned(jobs),
+            gate: Arc::default(),
+        }
     }
 }
 
@@ -82,7 +87,10 @@ fn owned(jobs: &[&str]) -> Vec<String> {
 
 async fn until_bootstrapped<S: StateMachine>(node: &Node<S>) {
     let mut status = node.watch();
-    status.wait_for(|status| status.membership.store(node.id()).is_some()).await.unwrap();
+    status
+        .wait_for(|status| status.membership.store(node.id()).is_some())
+        .await
+        .unwrap();
 }
 
 /// The initial state also reaches a member that joins while the first regular snapshot is being written.
@@ -98,7 +106,10 @@ pub(crate) async fn initial_state_of_three_members_reaches_new_node<E: Engine>()
     initial_members[1].add_learner(4, "").await.unwrap();
     sleep(Duration::from_millis(500)).await; // time to replicate the log to node 4
     gates.iter().for_each(|gate| gate.set(None));
-    assert_eq!(joined.read(|slow| slow.jobs.concat()).await.as_deref(), Ok("abc"));
+    assert_eq!(
+        joined.read(|slow| slow.jobs.concat()).await.as_deref(),
+        Ok("abc")
+    );
     stop(initial_members.into_iter().chain([joined])).await;
 }
 
@@ -113,16 +124,24 @@ pub(crate) async fn initial_state_after_interrupted_snapshot_reaches_new_node<E:
     for _ in 0..200 {
         let _unknown_after_an_election = nodes[0].propose(String::new()).await;
     }
-    nodes.iter().for_each(|node| node.fail("the test stops it".to_owned()));
+    nodes
+        .iter()
+        .for_each(|node| node.fail("the test stops it".to_owned()));
     join_all(nodes.iter().map(wait_until_stopped)).await;
     gates.iter().for_each(|gate| gate.set(None));
     stop(nodes).await;
 
     let nodes = [1, 2, 3].map(|id| start(id, Slow::of(&[])));
-    let joined =
-        setup.builder_on(4, Slow::of(&[]), MemoryLog::new()).config(NodeConfig::default()).start().unwrap();
+    let joined = setup
+        .builder_on(4, Slow::of(&[]), MemoryLog::new())
+        .config(NodeConfig::default())
+        .start()
+        .unwrap();
     while nodes[0].add_learner(4, "").await.is_err() {}
-    assert_eq!(joined.read(|slow| slow.jobs.concat()).await.as_deref(), Ok("given"));
+    assert_eq!(
+        joined.read(|slow| slow.jobs.concat()).await.as_deref(),
+        Ok("given")
+    );
     stop(nodes.into_iter().chain([joined])).await;
 }
 
@@ -135,14 +154,19 @@ pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engi
     let mut setup = on_files::<E>();
     setup.config.election_timeout_min = Duration::from_secs(10);
     setup.config.election_timeout_max = Duration::from_secs(20);
-    let initial_jobs = || first::Jobs { waiting: owned(&["a"]) };
+    let initial_jobs = || first::Jobs {
+        waiting: owned(&["a"]),
+    };
     let nodes = [1, 2, 3].map(|id| setup.start_node(id, initial_jobs()));
     join_all(nodes.iter().map(until_bootstrapped)).await;
     setup.network.isolate(NodeId(3));
     let has_snapshot = |node: &Node<_>| node.status().snapshot > Index::ZERO;
     let meanwhile = async {
         assert_eq!(nodes[0].propose(add("b")).await, Ok(2));
-        eventually("the first snapshots", async || nodes[..2].iter().all(has_snapshot)).await;
+        eventually("the first snapshots", async || {
+            nodes[..2].iter().all(has_snapshot)
+        })
+        .await;
         setup.network.heal();
     };
     assert_eq!(join(nodes[2].propose(add("c")), meanwhile).await.0, Ok(3));
@@ -152,7 +176,9 @@ pub(crate) async fn initial_member_lagging_at_first_entry_gets_responses<E: Engi
 /// An operator has restored a backup on only 1 of 3 initial members. If the cluster bootstrapped, the replicas would differ permanently.
 pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: Engine>() {
     let setup = on_files::<E>();
-    let initial_jobs = |jobs: &[&str]| first::Jobs { waiting: owned(jobs) };
+    let initial_jobs = |jobs: &[&str]| first::Jobs {
+        waiting: owned(jobs),
+    };
     let one = setup.start_node(1, initial_jobs(&["a", "b"]));
     let (two, three) = (version_0(&setup, 2), version_0(&setup, 3));
     let request = two.propose(add("c"));
@@ -163,7 +189,11 @@ pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: En
     }
     one.shutdown().await;
     let one = setup.start_node(1, initial_jobs(&[]));
-    assert_eq!(request.await, Ok(1), "the cluster bootstraps once all initial states are equal");
+    assert_eq!(
+        request.await,
+        Ok(1),
+        "the cluster bootstraps once all initial states are equal"
+    );
     for node in [&one, &two, &three] {
         assert_eq!(node.read(|jobs| jobs.waiting.len()).await, Ok(1));
     }
@@ -176,7 +206,14 @@ pub(crate) async fn initial_state_of_single_member_reaches_new_node<E: Engine>()
         return;
     }
     let setup = ClusterSetup::<E>::new("restored", [1]).on_files();
-    let start = |id, waiting: &[&str]| setup.start_node(id, first::Jobs { waiting: owned(waiting) });
+    let start = |id, waiting: &[&str]| {
+        setup.start_node(
+            id,
+            first::Jobs {
+                waiting: owned(waiting),
+            },
+        )
+    };
     let initial_member = start(1, &["a", "b"]);
     assert_eq!(initial_member.propose(add("c")).await, Ok(3));
     initial_member.shutdown().await;
@@ -184,7 +221,10 @@ pub(crate) async fn initial_state_of_single_member_reaches_new_node<E: Engine>()
     let joined = start(2, &[]);
     initial_member.add_learner(2, "").await.unwrap();
     for node in [&initial_member, &joined] {
-        assert_eq!(node.read(|jobs| jobs.waiting.join("")).await.as_deref(), Ok("abc"));
+        assert_eq!(
+            node.read(|jobs| jobs.waiting.join("")).await.as_deref(),
+            Ok("abc")
+        );
     }
     stop([joined, initial_member]).await;
 }
@@ -195,7 +235,14 @@ pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Eng
     // Delay the first election.
     setup.config.election_timeout_min = Duration::from_secs(3);
     setup.config.election_timeout_max = Duration::from_secs(4);
-    let start = |id, jobs: &[&str]| setup.start_node(id, first::Jobs { waiting: owned(jobs) });
+    let start = |id, jobs: &[&str]| {
+        setup.start_node(
+            id,
+            first::Jobs {
+                waiting: owned(jobs),
+            },
+        )
+    };
     let [one, two, three] = [1, 2, 3].map(|id| start(id, &["a", "b"]));
     let snapshot_file = setup.directory(3).join("snapshots/0000000000000000.snap");
     let is_stored = async || snapshot_file.exists() || three.status().commit > Index::ZERO;
@@ -206,7 +253,10 @@ pub(crate) async fn initial_members_keep_the_state_they_bootstrapped_with<E: Eng
     three.read(|_| ()).await.unwrap();
     assert_eq!(three.propose(add("c")).await, Ok(3));
     for node in [&one, &two, &three] {
-        assert_eq!(node.read(|jobs| jobs.waiting.concat()).await, Ok("abc".to_owned()));
+        assert_eq!(
+            node.read(|jobs| jobs.waiting.concat()).await,
+            Ok("abc".to_owned())
+        );
     }
     stop([one, two, three]).await;
 }

@@ -40,7 +40,8 @@ use self::initial_state::{
     initial_members_keep_the_state_they_bootstrapped_with,
     initial_members_with_different_states_do_not_bootstrap,
     initial_state_after_interrupted_snapshot_reaches_new_node,
-    initial_state_of_single_member_reaches_new_node, initial_state_of_three_members_reaches_new_node,
+    initial_state_of_single_member_reaches_new_node,
+    initial_state_of_three_members_reaches_new_node,
 };
 use self::nested_enums::nested_enum_may_grow_but_not_change;
 use self::unversioned::{
@@ -106,13 +107,18 @@ mod second {
 
     impl From<Jobs> for first::Jobs {
         fn from(jobs: Jobs) -> Self {
-            Self { waiting: jobs.waiting.into_iter().map(|(job, _)| job).collect() }
+            Self {
+                waiting: jobs.waiting.into_iter().map(|(job, _)| job).collect(),
+            }
         }
     }
 
     impl From<first::Jobs> for Jobs {
         fn from(jobs: first::Jobs) -> Self {
-            Self { waiting: jobs.waiting.into_iter().map(|job| (job, 0)).collect(), urgent: 0 }
+            Self {
+                waiting: jobs.waiting.into_iter().map(|job| (job, 0)).collect(),
+                urgent: 0,
+            }
         }
     }
 
@@ -165,25 +171,34 @@ fn version_1<E: Engine>(setup: &ClusterSetup<E, FileLog>, id: u64) -> Node<secon
 }
 
 fn add(job: &str) -> first::Command {
-    first::Command::Add { job: job.to_owned() }
+    first::Command::Add {
+        job: job.to_owned(),
+    }
 }
 
 fn add_as_before(job: &str) -> second::Command {
-    second::Command::Add { job: job.to_owned() }
+    second::Command::Add {
+        job: job.to_owned(),
+    }
 }
 
 fn add_urgent(job: &str) -> second::Command {
-    second::Command::AddUrgent { job: job.to_owned(), urgency: 7 }
+    second::Command::AddUrgent {
+        job: job.to_owned(),
+        urgency: 7,
+    }
 }
 
 /// Asserts that a version 1 command is refused because of node 1, at the latest once node 1 has reported its version.
 async fn assert_urgent_job_is_refused(node: &Node<second::Jobs>) {
     let fragment =
         "the command needs version 1 of the state machine: node 1 runs version 0; upgrade it first";
-    eventually("node 1 is named", async || match node.propose(add_urgent("early")).await {
-        Err(Error::Refused { reason }) => reason.contains(fragment),
-        Err(Error::NoLeader { .. }) => false,
-        other => panic!("the command was not refused: {other:?}"),
+    eventually("node 1 is named", async || {
+        match node.propose(add_urgent("early")).await {
+            Err(Error::Refused { reason }) => reason.contains(fragment),
+            Err(Error::NoLeader { .. }) => false,
+            other => panic!("the command was not refused: {other:?}"),
+        }
     })
     .await;
 }
@@ -215,7 +230,10 @@ async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
     for node in [&one, &two, &three] {
         let jobs = node.read(|jobs| (jobs.waiting.len(), jobs.urgent)).await;
         assert_eq!(jobs, Ok((7, 3)));
-        assert_eq!((node.upgrade().agreed.machine, node.upgrade().behind), (1, Vec::new()));
+        assert_eq!(
+            (node.upgrade().agreed.machine, node.upgrade().behind),
+            (1, Vec::new())
+        );
     }
     stop([one, two, three]).await;
 }
@@ -223,7 +241,11 @@ async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
 /// A member can be downgraded while any member runs version 0. After all members are upgraded, a downgrade is refused.
 async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
     let setup = on_files::<E>();
-    let (one, two, three) = (version_0(&setup, 1), version_1(&setup, 2), version_1(&setup, 3));
+    let (one, two, three) = (
+        version_0(&setup, 1),
+        version_1(&setup, 2),
+        version_1(&setup, 3),
+    );
     assert_eq!(two.propose(add_as_before("a")).await, Ok(1));
     two.take_snapshot().await.unwrap();
     two.shutdown().await;
@@ -237,13 +259,28 @@ async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
     one.shutdown().await;
     let downgraded = version_0(&setup, 1);
     let cause = wait_until_stopped(&downgraded).await.stopped.unwrap();
-    assert!(cause.contains("this node runs version 0; start it with version 1 or a later one"), "{cause}");
-    assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(1), "the others continue");
-    assert_eq!(two.propose(add_urgent("d")).await, Ok(4), "the others keep the agreed version");
+    assert!(
+        cause.contains("this node runs version 0; start it with version 1 or a later one"),
+        "{cause}"
+    );
+    assert_eq!(
+        two.read(|jobs| jobs.urgent).await,
+        Ok(1),
+        "the others continue"
+    );
+    assert_eq!(
+        two.propose(add_urgent("d")).await,
+        Ok(4),
+        "the others keep the agreed version"
+    );
 
     two.take_snapshot().await.unwrap();
     two.shutdown().await;
-    let refused = setup.builder(2, first::Jobs::default()).start().unwrap_err().to_string();
+    let refused = setup
+        .builder(2, first::Jobs::default())
+        .start()
+        .unwrap_err()
+        .to_string();
     assert!(
         refused.contains("this node runs version 0; start it with version 1 or a later one"),
         "{refused}"
@@ -270,6 +307,9 @@ async fn versioned_command_without_cluster_times_out<E: Engine>() {
     let setup = on_files::<E>();
     let alone = version_1(&setup, 1);
     let response = alone.propose(add_urgent("a")).await;
-    assert!(matches!(response, Err(Error::NoLeader { .. })), "{response:?}");
+    assert!(
+        matches!(response, Err(Error::NoLeader { .. })),
+        "{response:?}"
+    );
     alone.shutdown().await;
 }

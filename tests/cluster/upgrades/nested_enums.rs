@@ -67,13 +67,18 @@ pub(crate) async fn nested_enum_may_grow_but_not_change<E: Engine>() {
     let three = setup.start_node(3, none::<Changed>());
     for due in [Changed::Within { hours: 300 }, Changed::Now] {
         let why = refused(&three, job(due)).await;
-        assert!(why.contains("commands of another form than node 1 and node 2"), "{why}");
+        assert!(
+            why.contains("commands of another form than node 1 and node 2"),
+            "{why}"
+        );
     }
     three.shutdown().await;
 
     let three = setup.start_node(3, none::<Longer>());
     assert!(
-        refused(&three, job(Longer::Never)).await.contains("does not know this command; upgrade it first")
+        refused(&three, job(Longer::Never))
+            .await
+            .contains("does not know this command; upgrade it first")
     );
     assert_eq!(three.propose(job(Longer::Within { hours: 1 })).await, Ok(2));
     assert_eq!(three.propose(job(Longer::Now)).await, Ok(3));

@@ -44,7 +44,10 @@ mod more {
 
 /// Proposes `command`, and returns the reason for its refusal. The node responds once it knows which members can decode the command.
 pub(crate) async fn refused<S: StateMachine>(node: &Node<S>, command: S::Command) -> String {
-    match timeout(Duration::from_secs(60), node.propose(command)).await.expect("an answer") {
+    match timeout(Duration::from_secs(60), node.propose(command))
+        .await
+        .expect("an answer")
+    {
         Err(Error::Refused { reason }) => reason,
         Err(other) => panic!("another error: {other}"),
         Ok(_) => panic!("the command was accepted"),
@@ -60,7 +63,14 @@ pub(crate) async fn command_undecodable_by_peers_is_refused<E: Engine>() {
     three.shutdown().await;
 
     let three = setup.start_node(3, longer::Jobs::default());
-    let why = refused(&three, longer::Command::Add { job: "b".to_owned(), urgency: 1 }).await;
+    let why = refused(
+        &three,
+        longer::Command::Add {
+            job: "b".to_owned(),
+            urgency: 1,
+        },
+    )
+    .await;
     assert!(
         why.contains("commands of another form than node 1 and node 2, which could not read them"),
         "{why}"
@@ -83,23 +93,41 @@ pub(crate) async fn appended_variant_is_refused_until_all_members_know_it<E: Eng
     let [one, two, three] = setup.start(first::Jobs::default).into_nodes();
     let upgraded = |id| setup.start_node(id, more::Jobs::default());
     let as_before = || more::Command::Add { name: "a".into() };
-    let urgent = || more::Command::AddUrgent { job: "b".to_owned(), urgency: 1 };
+    let urgent = || more::Command::AddUrgent {
+        job: "b".to_owned(),
+        urgency: 1,
+    };
     assert_eq!(three.propose(add("a")).await, Ok(1));
     three.shutdown().await;
 
     let three = upgraded(3);
-    assert!(refused(&three, urgent()).await.contains("does not know this command; upgrade it first"));
+    assert!(
+        refused(&three, urgent())
+            .await
+            .contains("does not know this command; upgrade it first")
+    );
     assert_eq!(three.propose(as_before()).await, Ok(2));
     two.shutdown().await;
     let two = upgraded(2);
-    assert_eq!(refused(&two, urgent()).await, "node 1 does not know this command; upgrade it first");
-    let batch = two.propose_batch([as_before(), urgent()]).await.unwrap_err().to_string();
-    assert!(batch.contains("node 1 does not know this command"), "{batch}");
+    assert_eq!(
+        refused(&two, urgent()).await,
+        "node 1 does not know this command; upgrade it first"
+    );
+    let batch = two
+        .propose_batch([as_before(), urgent()])
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        batch.contains("node 1 does not know this command"),
+        "{batch}"
+    );
     assert_eq!(one.propose(add("c")).await, Ok(3));
 
     one.shutdown().await;
     let one = upgraded(1);
-    let is_known = async || one.propose(urgent()).await.is_ok() && two.propose(urgent()).await.is_ok();
+    let is_known =
+        async || one.propose(urgent()).await.is_ok() && two.propose(urgent()).await.is_ok();
     eventually("all members know the command", is_known).await;
     assert!(three.read(|jobs| jobs.waiting.len()).await.unwrap() >= 5);
     stop([one, two, three]).await;
@@ -108,8 +136,10 @@ pub(crate) async fn appended_variant_is_refused_until_all_members_know_it<E: Eng
 /// Types with the same encoding have the same schema, so a command may replace one by the other.
 #[test]
 fn hash_map_and_btree_map_have_same_schema() {
-    let (hashed, sorted) =
-        (PayloadSchema::of::<HashMap<String, u32>>(), PayloadSchema::of::<BTreeMap<String, u32>>());
+    let (hashed, sorted) = (
+        PayloadSchema::of::<HashMap<String, u32>>(),
+        PayloadSchema::of::<BTreeMap<String, u32>>(),
+    );
     assert_eq!(hashed, sorted);
     assert!(PayloadSchema::of::<(SocketAddr, SystemTime)>().is_known());
 }

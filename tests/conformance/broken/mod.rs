@@ -12,8 +12,15 @@ use snapshots::SnapshotFlaw;
 #[track_caller]
 fn assert_breaks(promise: &str, found: Result<(), Broken>) {
     let broken = found.expect_err("the suite found nothing wrong");
-    assert!(broken.to_string().starts_with(promise), "not {promise}, but {broken}");
-    assert_eq!(broken.to_string().lines().count(), 1, "the report is 1 line: {broken}");
+    assert!(
+        broken.to_string().starts_with(promise),
+        "not {promise}, but {broken}"
+    );
+    assert_eq!(
+        broken.to_string().lines().count(),
+        1,
+        "the report is 1 line: {broken}"
+    );
 }
 
 fn log_with(flaw: Flaw) -> Result<(), Broken> {
@@ -50,7 +57,10 @@ fn flawed_logs_are_rejected_with_promise() {
         (Flaw::SwapsBatches, "LogStorage promise 6 (Ordered)"),
         (Flaw::ReportsTooMuch, "LogStorage promise 6 (Ordered)"),
         (Flaw::AppendsOnly, "LogStorage promise 7 (Holes)"),
-        (Flaw::Resurrects, "LogStorage promise 8 (Compacted stays compacted)"),
+        (
+            Flaw::Resurrects,
+            "LogStorage promise 8 (Compacted stays compacted)",
+        ),
         (Flaw::LosesHints, "LogStorage::submit"),
         (Flaw::ShowsHalves, "LogReader promise 1 (whole batches)"),
         (Flaw::ReadsTooMuch, "LogReader::read (bytes_max)"),
@@ -63,9 +73,18 @@ fn flawed_logs_are_rejected_with_promise() {
 
 #[test]
 fn flawed_logs_under_power_failure_are_rejected() {
-    assert_breaks("LogStorage promise 2 (Durable)", crashes_of(Flaw::AcknowledgesEarly));
-    assert_breaks("LogStorage promise 3 (Poisoned)", crashes_of(Flaw::ContinuesAfterFailure));
-    assert_breaks("LogStorage promise 1 (Atomic)", crashes_of(Flaw::TearsBatches));
+    assert_breaks(
+        "LogStorage promise 2 (Durable)",
+        crashes_of(Flaw::AcknowledgesEarly),
+    );
+    assert_breaks(
+        "LogStorage promise 3 (Poisoned)",
+        crashes_of(Flaw::ContinuesAfterFailure),
+    );
+    assert_breaks(
+        "LogStorage promise 1 (Atomic)",
+        crashes_of(Flaw::TearsBatches),
+    );
 }
 
 #[test]
@@ -80,11 +99,26 @@ fn crash_suite_without_power_failure_fails() {
 #[test]
 fn flawed_snapshots_are_rejected_with_promise() {
     let flaws = [
-        (SnapshotFlaw::ShowsUnfinished, "SnapshotStorage promise 1 (All or nothing)"),
-        (SnapshotFlaw::LastFinishedWins, "SnapshotStorage promise 2 (Newest wins)"),
-        (SnapshotFlaw::PullsFromReaders, "SnapshotStorage promise 4 (Stable readers)"),
-        (SnapshotFlaw::ReadsTooMuch, "SnapshotReader::read_at (bounds)"),
-        (SnapshotFlaw::MixesDisks, "SnapshotStorage promise 5 (Resumed unchanged)"),
+        (
+            SnapshotFlaw::ShowsUnfinished,
+            "SnapshotStorage promise 1 (All or nothing)",
+        ),
+        (
+            SnapshotFlaw::LastFinishedWins,
+            "SnapshotStorage promise 2 (Newest wins)",
+        ),
+        (
+            SnapshotFlaw::PullsFromReaders,
+            "SnapshotStorage promise 4 (Stable readers)",
+        ),
+        (
+            SnapshotFlaw::ReadsTooMuch,
+            "SnapshotReader::read_at (bounds)",
+        ),
+        (
+            SnapshotFlaw::MixesDisks,
+            "SnapshotStorage promise 5 (Resumed unchanged)",
+        ),
     ];
     for (flaw, promise) in flaws {
         assert_breaks(promise, snapshots_with(flaw));

@@ -6,7 +6,9 @@ use async_trait::async_trait;
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::lock;
 use quorate::engine::SnapshotMark;
-use quorate::storage::{IncomingSnapshot, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError};
+use quorate::storage::{
+    IncomingSnapshot, SnapshotReader, SnapshotStorage, SnapshotWriter, StorageError,
+};
 
 use crate::conformance::reopenable_log::SharedDisk;
 
@@ -42,11 +44,17 @@ pub(crate) struct StoredSnapshots {
 
 impl StoredSnapshots {
     pub(crate) fn open(disk: &SharedDisk, flaw: SnapshotFlaw) -> Box<dyn SnapshotStorage> {
-        Box::new(OpenSnapshots { disk: disk.clone(), flaw })
+        Box::new(OpenSnapshots {
+            disk: disk.clone(),
+            flaw,
+        })
     }
 
     fn put(&mut self, snapshot: Finished, flaw: SnapshotFlaw) {
-        let newer = self.newest.as_ref().is_none_or(|old| old.mark.index <= snapshot.mark.index);
+        let newer = self
+            .newest
+            .as_ref()
+            .is_none_or(|old| old.mark.index <= snapshot.mark.index);
         if newer || flaw == SnapshotFlaw::LastFinishedWins {
             self.newest = Some(Arc::new(snapshot));
         }
@@ -62,23 +70,49 @@ struct OpenSnapshots {
 impl SnapshotStorage for OpenSnapshots {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let (disk, mark) = (self.disk.clone(), mark.clone());
-        Ok(Box::new(Writing { disk, flaw: self.flaw, mark, bytes: BytesMut::new(), incoming: None }))
+        Ok(Box::new(Writing {
+            disk,
+            flaw: self.flaw,
+            mark,
+            bytes: BytesMut::new(),
+            incoming: None,
+        }))
     }
 
-    async fn receive(&self, incoming: &IncomingSnapshot) -> Result<Box<dyn SnapshotWriter>, StorageError> {
+    async fn receive(
+        &self,
+        incoming: &IncomingSnapshot,
+    ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let part = lock(&self.disk).stored_snapshots.partial.clone();
         let is_same_transfer = |part: &IncomingSnapshot| {
-            *part == *incoming || self.flaw == SnapshotFlaw::MixesDisks && part.mark == incoming.mark
+            *part == *incoming
+                || self.flaw == SnapshotFlaw::MixesDisks && part.mark == incoming.mark
         };
-        let bytes =
-            part.filter(|(part, _)| is_same_transfer(part)).map(|(_, bytes)| bytes).unwrap_or_default();
-        let (disk, mark, incoming) = (self.disk.clone(), incoming.mark.clone(), Some(incoming.clone()));
-        Ok(Box::new(Writing { disk, flaw: self.flaw, mark, bytes, incoming }))
+        let bytes = part
+            .filter(|(part, _)| is_same_transfer(part))
+            .map(|(_, bytes)| bytes)
+            .unwrap_or_default();
+        let (disk, mark, incoming) = (
+            self.disk.clone(),
+            incoming.mark.clone(),
+            Some(incoming.clone()),
+        );
+        Ok(Box::new(Writing {
+            disk,
+            flaw: self.flaw,
+            mark,
+            bytes,
+            incoming,
+        }))
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
         let newest = lock(&self.disk).stored_snapshots.newest.clone();
-        let read = |finished| Reading { disk: self.disk.clone(), flaw: self.flaw, finished };
+        let read = |finished| Reading {
+            disk: self.disk.clone(),
+            flaw: self.flaw,
+            finished,
+        };
         Ok(newest.map(|finished| Box::new(read(finished)) as Box<dyn SnapshotReader>))
     }
 }
@@ -101,17 +135,24 @@ impl SnapshotWriter for Writing {
     async fn append(&mut self, chunk: Bytes) -> Result<(), StorageError> {
         self.bytes.extend_from_slice(&chunk);
         if let Some(incoming) = &self.incoming {
-            lock(&self.disk).stored_snapshots.partial = Some((incoming.clone(), self.bytes.clone()));
+            lock(&self.disk).stored_snapshots.partial =
+                Some((incoming.clone(), self.bytes.clone()));
         }
         if self.flaw == SnapshotFlaw::ShowsUnfinished {
-            let part = Finished { mark: self.mark.clone(), bytes: self.bytes.clone().freeze() };
+            let part = Finished {
+                mark: self.mark.clone(),
+                bytes: self.bytes.clone().freeze(),
+            };
             lock(&self.disk).stored_snapshots.put(part, self.flaw);
         }
         Ok(())
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        let whole = Finished { mark: self.mark, bytes: self.bytes.freeze() };
+        let whole = Finished {
+            mark: self.mark,
+            bytes: self.bytes.freeze(),
+        };
         lock(&self.disk).stored_snapshots.put(whole, self.flaw);
         Ok(())
     }

@@ -54,7 +54,11 @@ impl Transport for Flawed {
     }
 
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let lane = if self.flaw == Flaw::OneLane { Lane::Data } else { lane };
+        let lane = if self.flaw == Flaw::OneLane {
+            Lane::Data
+        } else {
+            lane
+        };
         match (self.inner.send(to, lane, frame), self.flaw) {
             (Err(SendError::Full), Flaw::Unbounded)
             | (Err(SendError::UnknownPeer), Flaw::AcceptsUnknownPeers) => Ok(()),
@@ -67,10 +71,17 @@ impl Transport for Flawed {
             return Poll::Ready(arrival);
         }
         let arrival = std::task::ready!(self.inner.poll_arrival(cx));
-        if self.flaw == Flaw::RefusesInSilence && matches!(arrival, TransportEvent::Refused { .. }) {
+        if self.flaw == Flaw::RefusesInSilence && matches!(arrival, TransportEvent::Refused { .. })
+        {
             return self.poll_arrival(cx);
         }
-        let TransportEvent::Frame { mut from, mut frame } = arrival else { return Poll::Ready(arrival) };
+        let TransportEvent::Frame {
+            mut from,
+            mut frame,
+        } = arrival
+        else {
+            return Poll::Ready(arrival);
+        };
         self.arrivals += 1;
         match self.flaw {
             Flaw::Alters if frame.body.len() > 10_000 => {
@@ -86,7 +97,8 @@ impl Transport for Flawed {
             Flaw::Loses if self.arrivals % 10 == 9 => return self.poll_arrival(cx),
             Flaw::Reorders if self.arrivals % 10 == 9 => {
                 if let Poll::Ready(next) = self.inner.poll_arrival(cx) {
-                    self.delayed.push_back(TransportEvent::Frame { from, frame });
+                    self.delayed
+                        .push_back(TransportEvent::Frame { from, frame });
                     return Poll::Ready(next);
                 }
             }
@@ -107,16 +119,33 @@ async fn flawed_transports_are_rejected_with_promise() {
         (Flaw::Alters, "Transport promise 1 (Integrity)"),
         (Flaw::JoinsParts, "Transport promise 1 (Integrity)"),
         (Flaw::MistakesSender, "Transport promise 1 (Integrity)"),
-        (Flaw::Reorders, "Transport promise 2 (a good one keeps order"),
+        (
+            Flaw::Reorders,
+            "Transport promise 2 (a good one keeps order",
+        ),
         (Flaw::Loses, "Transport promise 2 (a good one keeps order"),
         (Flaw::Unbounded, "Transport promise 3 (Bounded)"),
         (Flaw::OneLane, "Transport promise 4 (Lanes)"),
-        (Flaw::AcceptsOtherClusters, "Transport promise 5 (Foreign nodes are rejected)"),
-        (Flaw::RefusesInSilence, "Transport promise 5 (Foreign nodes are rejected)"),
-        (Flaw::AcceptsUnknownPeers, "Transport::send (a frame for an unknown peer is refused)"),
+        (
+            Flaw::AcceptsOtherClusters,
+            "Transport promise 5 (Foreign nodes are rejected)",
+        ),
+        (
+            Flaw::RefusesInSilence,
+            "Transport promise 5 (Foreign nodes are rejected)",
+        ),
+        (
+            Flaw::AcceptsUnknownPeers,
+            "Transport::send (a frame for an unknown peer is refused)",
+        ),
     ];
     for (flaw, promise) in flaws {
-        let flawed = |inner| Flawed { inner, flaw, arrivals: 0, delayed: VecDeque::new() };
+        let flawed = |inner| Flawed {
+            inner,
+            flaw,
+            arrivals: 0,
+            delayed: VecDeque::new(),
+        };
         let found = transport::all(async || {
             let network = LocalNetwork::new();
             [1, 2, 3].map(|node| flawed(network.transport(node)))

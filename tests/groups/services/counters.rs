@@ -37,7 +37,11 @@ pub(crate) struct Counters {
 
 impl Counters {
     pub(crate) fn new(defect: Option<Defect>) -> Self {
-        Self { defect, counts: HashMap::new(), commands: 0 }
+        Self {
+            defect,
+            counts: HashMap::new(),
+            commands: 0,
+        }
     }
 }
 
@@ -77,9 +81,10 @@ impl StateMachine for Counters {
                 Some(Defect::ReadsProcessState) => CALLS.fetch_add(1, Ordering::Relaxed),
                 Some(Defect::OmitsFieldFromSnapshot) => self.commands,
                 Some(Defect::ChangesCommand) => 2,
-                Some(Defect::ReadsSecond) => {
-                    SystemTime::UNIX_EPOCH.elapsed().expect("it is after 1970").as_secs()
-                }
+                Some(Defect::ReadsSecond) => SystemTime::UNIX_EPOCH
+                    .elapsed()
+                    .expect("it is after 1970")
+                    .as_secs(),
                 Some(Defect::ReadsThread) => u64::from(std::thread::current().name().is_some()),
                 Some(Defect::IteratesHashMap) => self.counts.keys().next().copied().unwrap_or(0),
                 _ => 1,
@@ -103,7 +108,10 @@ impl StateMachine for Counters {
     }
 
     fn version_agreed(&mut self, _: u32) {
-        assert!(self.defect != Some(Defect::VersionAgreedPanics), "no versions");
+        assert!(
+            self.defect != Some(Defect::VersionAgreedPanics),
+            "no versions"
+        );
     }
 
     fn next_timer(&self) -> Option<(LogTime, u64)> {
@@ -121,7 +129,9 @@ impl StateMachine for Counters {
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         let mut counts: HashMap<u64, u64> = SerdeSnapshot::read_from(from)?;
         if self.defect == Some(Defect::RestoreMerges) {
-            self.counts.drain().for_each(|(key, count)| _ = counts.entry(key).or_insert(count));
+            self.counts
+                .drain()
+                .for_each(|(key, count)| _ = counts.entry(key).or_insert(count));
         }
         self.counts = counts;
         Ok(())

@@ -11,7 +11,12 @@ use super::programs::on_disk;
 fn failure(service: &Service<impl StateMachine, impl StateMachine>) -> String {
     let failed = (0..10).find_map(|seed| service.run_seed::<Raft>(seed, <_>::default()).err());
     let failed = failed.expect("a seed detects the defect");
-    assert!(failed.to_string().starts_with(&format!("seed {} fails on raft: ", failed.seed)), "{failed}");
+    assert!(
+        failed
+            .to_string()
+            .starts_with(&format!("seed {} fails on raft: ", failed.seed)),
+        "{failed}"
+    );
     failed.cause
 }
 
@@ -25,13 +30,20 @@ fn flawed_databases_are_reported() {
     ] {
         let cause = failure(&on_disk(0, Some(flaw)));
         // A state that lacks commands may also fail the service's own assertion.
-        assert!(cause.contains(expected) || cause.contains("a timer fires twice"), "{flaw:?}: {cause}");
+        assert!(
+            cause.contains(expected) || cause.contains("a timer fires twice"),
+            "{flaw:?}: {cause}"
+        );
     }
 }
 
 fn counters(defect: Option<Defect>) -> Service<Counters> {
     let make = move || Counters::new(defect);
-    Service::in_memory(make, |random| random.below(8), |counters| counters.counts.clone())
+    Service::in_memory(
+        make,
+        |random| random.below(8),
+        |counters| counters.counts.clone(),
+    )
 }
 
 #[test]
@@ -44,7 +56,10 @@ fn flawed_state_machines_are_reported() {
     for (defect, expected) in [
         (Defect::ReadsProcessState, "the responses to the command at"),
         (Defect::IteratesHashMap, " differ"),
-        (Defect::OmitsFieldFromSnapshot, "the responses to the command at"),
+        (
+            Defect::OmitsFieldFromSnapshot,
+            "the responses to the command at",
+        ),
         (Defect::KeepsTimer, "its command must remove or postpone it"),
         (Defect::BatchPanics, "no batches"),
     ] {

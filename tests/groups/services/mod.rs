@@ -32,11 +32,18 @@ const RARE_EVENTS: [&str; 2] = ["events delivered again", "reads checked"];
 
 /// Runs the seeds in `sample`, unless `QUORATE_SEEDS` is set.
 fn check<E: Engine>(service: Service<impl StateMachine, impl StateMachine>, sample: Range<u64>) {
-    let expected = EVENTS.iter().chain(RARE_EVENTS.iter().filter(|_| sample.end - sample.start > 1));
+    let expected = EVENTS
+        .iter()
+        .chain(RARE_EVENTS.iter().filter(|_| sample.end - sample.start > 1));
     let counts = service.simulate::<E>(requested_seeds().unwrap_or(sample.clone()));
     println!("{}: {counts:?}", E::NAME);
-    let absent: Vec<_> = expected.filter(|event| !counts.contains_key(*event)).collect();
-    assert!(absent.is_empty() || requested_seeds().is_some(), "these events never occurred: {absent:?}");
+    let absent: Vec<_> = expected
+        .filter(|event| !counts.contains_key(*event))
+        .collect();
+    assert!(
+        absent.is_empty() || requested_seeds().is_some(),
+        "these events never occurred: {absent:?}"
+    );
 }
 
 fn upgrade_in_memory_passes<E: Engine>() {
@@ -68,7 +75,11 @@ fn large_sample_of_moves_to_disk_passes<E: Engine>() {
 #[test]
 fn same_seed_gives_same_report() {
     for seed in requested_seeds().unwrap_or(3..4) {
-        let run = || on_disk(1, None).upgraded_from(on_disk(0, None)).run_seed::<Raft>(seed, <_>::default());
+        let run = || {
+            on_disk(1, None)
+                .upgraded_from(on_disk(0, None))
+                .run_seed::<Raft>(seed, <_>::default())
+        };
         assert_eq!(run().unwrap(), run().unwrap(), "seed {seed}");
     }
 }

@@ -6,14 +6,25 @@ use tests::jobs::{Command, DiskJobs, Flaw, Jobs};
 
 pub(crate) fn in_memory(version: u32) -> Service<Jobs<true>> {
     Service::in_memory(
-        move || Jobs { version, ..Jobs::default() },
+        move || Jobs {
+            version,
+            ..Jobs::default()
+        },
         move |random| Command::drawn(random.next(), version),
-        |jobs| Jobs { version: 0, ..jobs.clone() },
+        |jobs| Jobs {
+            version: 0,
+            ..jobs.clone()
+        },
     )
     .with_outbox()
 }
 
 pub(crate) fn on_disk(version: u32, flaw: Option<Flaw>) -> Service<OnDisk<DiskJobs<true>>> {
     let open = DiskJobs::opener(version, flaw);
-    Service::on_disk(open, move |random| Command::drawn(random.next(), version), DiskJobs::jobs).with_outbox()
+    Service::on_disk(
+        open,
+        move |random| Command::drawn(random.next(), version),
+        DiskJobs::jobs,
+    )
+    .with_outbox()
 }

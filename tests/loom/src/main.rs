@@ -90,8 +90,8 @@ mod etcd {
 
 use consensus_api::mutation;
 use coordination::{
-    command, condition, contents, event, history, key_range, key_value, lease_id, range_query, refusal,
-    revision, transaction, watch,
+    command, condition, contents, event, history, key_range, key_value, lease_id, range_query,
+    refusal, revision, transaction, watch,
 };
 use node::{handle, host, pool, prefetch, readiness, timer, worker};
 use stubs::{config, frame, hello};

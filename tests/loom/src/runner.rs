@@ -29,36 +29,58 @@ pub(crate) struct Model {
 /// Checks the models that the command line selects.
 pub(crate) fn run(models: &[Model]) -> ExitCode {
     let mut arguments: Vec<String> = env::args().skip(1).collect();
-    let is_deep = arguments.extract_if(.., |argument| argument == "--deep").count() > 0;
+    let is_deep = arguments
+        .extract_if(.., |argument| argument == "--deep")
+        .count()
+        > 0;
     if let Ok(name) = env::var(MODEL_VARIABLE) {
-        let model = models.iter().find(|model| model.name == name).expect("the parent names a model");
+        let model = models
+            .iter()
+            .find(|model| model.name == name)
+            .expect("the parent names a model");
         explore(model, model.preemptions_max[usize::from(is_deep)]);
         return ExitCode::SUCCESS;
     }
     let is_selected = |model: &&Model| arguments.iter().all(|part| model.name.contains(part));
-    let results: Vec<bool> = models.iter().filter(is_selected).map(check_in_child).collect();
+    let results: Vec<bool> = models
+        .iter()
+        .filter(is_selected)
+        .map(check_in_child)
+        .collect();
     let failed = results.iter().filter(|has_passed| !**has_passed).count();
     if results.is_empty() {
         eprintln!("no model matches {arguments:?}\n{USAGE}");
         return ExitCode::FAILURE;
     }
     println!("{} passed, {failed} failed", results.len() - failed);
-    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    if failed == 0 {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// Checks `model` in a child process, prints the result, and returns whether the result is the expected result.
 fn check_in_child(model: &Model) -> bool {
     let mut child = Command::new(env::current_exe().expect("the program has a path"));
-    let output = child.args(env::args().skip(1)).env(MODEL_VARIABLE, model.name).output();
+    let output = child
+        .args(env::args().skip(1))
+        .env(MODEL_VARIABLE, model.name)
+        .output();
     let output = output.expect("the program starts");
-    let [summary, error] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    let [summary, error] =
+        [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     let (has_passed, text) = match model.failure {
         None if output.status.success() => (true, summary.trim().to_owned()),
         None => (false, format!("{}\n{error}", output.status)),
         Some(failure) if error.contains(failure) => (true, "fails as expected".to_owned()),
         Some(failure) => (false, format!("must fail with {failure:?}\n{error}")),
     };
-    println!("{} {}: {text}", if has_passed { "ok    " } else { "FAILED" }, model.name);
+    println!(
+        "{} {}: {text}",
+        if has_passed { "ok    " } else { "FAILED" },
+        model.name
+    );
     has_passed
 }
 
@@ -79,5 +101,8 @@ fn explore(model: &Model, preemptions_max: usize) {
         // The stack of loom's first thread is too small for the file log.
         thread::spawn(run);
     });
-    println!("{} executions with at most {preemptions_max} preemptions", EXECUTIONS.load(Relaxed));
+    println!(
+        "{} executions with at most {preemptions_max} preemptions",
+        EXECUTIONS.load(Relaxed)
+    );
 }

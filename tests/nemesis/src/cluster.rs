@@ -86,12 +86,18 @@ pub(crate) fn host_address(host: usize, port: u16) -> SocketAddr {
 
 /// Returns the members as `ID=ADDRESS,ID=ADDRESS`.
 pub(crate) fn address_list(ids: &[u64], port: u16) -> String {
-    ids.iter().map(|id| format!("{id}={}", address(*id, port))).collect::<Vec<_>>().join(",")
+    ids.iter()
+        .map(|id| format!("{id}={}", address(*id, port)))
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// Returns the client ports of the members, separated by commas.
 pub(crate) fn endpoints(ids: &[u64]) -> String {
-    ids.iter().map(|id| address(*id, CLIENT_PORT).to_string()).collect::<Vec<_>>().join(",")
+    ids.iter()
+        .map(|id| address(*id, CLIENT_PORT).to_string())
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// Returns the data directory of a member, relative to the directory of the run.
@@ -106,8 +112,14 @@ impl Cluster {
             ErrorKind::Unsupported => Error::new(Unsupported(error.to_string())),
             _ => error.into(),
         })?;
-        ensure!(address(1, 0).ip() == network.address(0), "the addresses of the network have changed");
-        fs::write(directory.join(SECRET_FILE), "the secret of a cluster under test")?;
+        ensure!(
+            address(1, 0).ip() == network.address(0),
+            "the addresses of the network have changed"
+        );
+        fs::write(
+            directory.join(SECRET_FILE),
+            "the secret of a cluster under test",
+        )?;
         Ok(Self {
             network,
             directory: directory.to_owned(),
@@ -123,10 +135,15 @@ impl Cluster {
 
     /// Writes a line to `nemesis.log`, with the time of day in UTC as the logs of the members have it.
     pub(crate) fn log(&self, text: impl Display) -> String {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         let (seconds, millis) = (now.as_secs(), now.subsec_millis());
         let (hours, minutes) = (seconds / 3600 % 24, seconds / 60 % 60);
-        let line = format!("{hours:02}:{minutes:02}:{:02}.{millis:03} {text}\n", seconds % 60);
+        let line = format!(
+            "{hours:02}:{minutes:02}:{:02}.{millis:03} {text}\n",
+            seconds % 60
+        );
         // The verdict does not depend on this log.
         let _ = (&self.journal).write_all(line.as_bytes());
         line
@@ -163,7 +180,10 @@ impl Cluster {
             };
             self.reap()?;
             ensure!(!self.has_failed(), "the run has failed");
-            ensure!(Instant::now() < deadline, "timed out waiting for {goal}: {error:#}");
+            ensure!(
+                Instant::now() < deadline,
+                "timed out waiting for {goal}: {error:#}"
+            );
             sleep(RETRY_INTERVAL);
         }
     }
@@ -175,7 +195,10 @@ impl Cluster {
 
     /// Returns the IDs of all members but `id`.
     pub(crate) fn others(&self, id: u64) -> Vec<u64> {
-        self.members().into_iter().filter(|other| *other != id).collect()
+        self.members()
+            .into_iter()
+            .filter(|other| *other != id)
+            .collect()
     }
 
     /// Starts new members with empty or restored data directories.
@@ -202,7 +225,10 @@ impl Cluster {
     pub(crate) fn start(&self, id: u64) -> Result<()> {
         let mut members = lock(&self.members);
         let ids: Vec<_> = members.keys().copied().collect();
-        let Some(member) = members.get_mut(&id).filter(|member| member.process.is_none()) else {
+        let Some(member) = members
+            .get_mut(&id)
+            .filter(|member| member.process.is_none())
+        else {
             return Ok(());
         };
         let line = (member.command_line)(&ids);
@@ -211,8 +237,14 @@ impl Cluster {
         let mut log = append_to(&self.directory.join(format!("member-{id}.log")))?;
         log.write_all(self.log(format_args!("$ {line}")).as_bytes())?;
         let mut command = self.network.command_on(host(id), program);
-        command.args(words).current_dir(&self.directory).envs(self.clock_variables(id));
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        command
+            .args(words)
+            .current_dir(&self.directory)
+            .envs(self.clock_variables(id));
+        command
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
         member.process = Some(Process::spawn(&mut command).context("cannot run `nsenter`")?);
         Ok(())
     }
@@ -223,7 +255,9 @@ impl Cluster {
         // The lock keeps the operator from deleting a directory during its verification.
         let mut members = lock(&self.members);
         let victims = members.iter_mut().filter(|(id, _)| ids.contains(id));
-        let processes: Vec<_> = victims.filter_map(|(id, it)| Some((*id, it.process.take()?))).collect();
+        let processes: Vec<_> = victims
+            .filter_map(|(id, it)| Some((*id, it.process.take()?)))
+            .collect();
         kill_all(processes.iter().map(|(_, process)| process));
         for (id, _) in &processes {
             self.verify_log(*id)?;
@@ -235,7 +269,10 @@ impl Cluster {
     fn verify_log(&self, id: u64) -> Result<()> {
         if StoppedLog::locate(&self.directory.join(data(id))).is_some() {
             let output = self.output_of(&format!("quorate log verify {}", data(id)), TIMEOUT)?;
-            ensure!(output.status.success(), "the log of member {id} is damaged: {output:?}");
+            ensure!(
+                output.status.success(),
+                "the log of member {id} is damaged: {output:?}"
+            );
         }
         Ok(())
     }
@@ -243,7 +280,12 @@ impl Cluster {
     /// Sends a signal such as `-STOP` to a member. Returns the process ID, or `None` if the member is down.
     pub(crate) fn signal(&self, id: u64, signal: &str) -> Option<u32> {
         let mut members = lock(&self.members);
-        let Some(Member { process: Some(process), terminated, .. }) = members.get_mut(&id) else {
+        let Some(Member {
+            process: Some(process),
+            terminated,
+            ..
+        }) = members.get_mut(&id)
+        else {
             return None;
         };
         if signal == "-TERM" {
@@ -255,18 +297,25 @@ impl Cluster {
 
     /// Sends SIGTERM to a member, and waits for its exit. Returns false if the member was down.
     pub(crate) fn terminate(&self, id: u64) -> Result<bool> {
-        let Some(pid) = self.signal(id, "-TERM") else { return Ok(false) };
+        let Some(pid) = self.signal(id, "-TERM") else {
+            return Ok(false);
+        };
         self.retry("an exit after SIGTERM", || {
             let members = lock(&self.members);
             let process = members.get(&id).and_then(|member| member.process.as_ref());
-            ensure!(process.is_none_or(|process| process.id() != pid), "member {id} still runs");
+            ensure!(
+                process.is_none_or(|process| process.id() != pid),
+                "member {id} still runs"
+            );
             Ok(true)
         })
     }
 
     /// Allows a member to exit by itself, with the status 0, until the member is retired.
     pub(crate) fn allow_exit(&self, id: u64) {
-        lock(&self.members).entry(id).and_modify(|member| member.is_leaving = true);
+        lock(&self.members)
+            .entry(id)
+            .and_modify(|member| member.is_leaving = true);
     }
 
     /// Kills a member permanently, and deletes its data directory.
@@ -279,7 +328,11 @@ impl Cluster {
 
     /// Makes a running member a process of an earlier cluster, which no fault and no client of this cluster reaches. `work` runs meanwhile.
     /// Then the member is retired.
-    pub(crate) fn beside_former_member(&self, id: u64, work: impl FnOnce() -> Result<()>) -> Result<()> {
+    pub(crate) fn beside_former_member(
+        &self,
+        id: u64,
+        work: impl FnOnce() -> Result<()>,
+    ) -> Result<()> {
         let former = lock(&self.members).remove(&id);
         work()?;
         drop(former);
@@ -292,11 +345,14 @@ impl Cluster {
             let Some(status) = member.process.as_ref().and_then(Process::exit_status) else {
                 continue;
             };
-            let may_exit =
-                member.process.take().map(|process| process.id()) == member.terminated || member.is_leaving;
+            let may_exit = member.process.take().map(|process| process.id()) == member.terminated
+                || member.is_leaving;
             // A process that has just started has no handler for SIGTERM yet.
             let is_clean = status.success() || status.signal() == Some(SIGTERM);
-            ensure!(may_exit && is_clean, "member {id} ended with {status}; see member-{id}.log");
+            ensure!(
+                may_exit && is_clean,
+                "member {id} ended with {status}; see member-{id}.log"
+            );
         }
         Ok(())
     }
@@ -311,15 +367,24 @@ impl Cluster {
 
     /// Returns the offset of the wall clock that a new process of this member sees, in seconds.
     pub(crate) fn measure_clock(&self, id: u64) -> Result<i64> {
-        let output = Command::new("date").arg("+%s").envs(self.clock_variables(id)).output()?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs().cast_signed();
+        let output = Command::new("date")
+            .arg("+%s")
+            .envs(self.clock_variables(id))
+            .output()?;
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)?
+            .as_secs()
+            .cast_signed();
         Ok(String::from_utf8(output.stdout)?.trim().parse::<i64>()? - now)
     }
 
     fn clock_variables(&self, id: u64) -> [(&'static str, PathBuf); 5] {
         [
             ("LD_PRELOAD", self.libfaketime.clone()),
-            ("FAKETIME_TIMESTAMP_FILE", self.directory.join(format!("clock-{id}"))),
+            (
+                "FAKETIME_TIMESTAMP_FILE",
+                self.directory.join(format!("clock-{id}")),
+            ),
             ("FAKETIME_CACHE_DURATION", "1".into()),
             ("FAKETIME_DONT_FAKE_MONOTONIC", "1".into()),
             ("NO_FAKE_STAT", "1".into()),
@@ -329,7 +394,11 @@ impl Cluster {
     /// Returns the path of a program under test.
     pub(crate) fn program(&self, name: &str) -> Result<PathBuf> {
         let path = self.programs.join(name);
-        ensure!(path.is_file(), "{} is missing: build it as docs/dev/nemesis.md shows", path.display());
+        ensure!(
+            path.is_file(),
+            "{} is missing: build it as docs/dev/nemesis.md shows",
+            path.display()
+        );
         Ok(path)
     }
 
@@ -338,10 +407,20 @@ impl Cluster {
         let mut words = line.split_whitespace();
         let program = self.program(words.next().unwrap_or_default())?;
         let mut command = Command::new("timeout");
-        command.args(["--signal=KILL", &timeout.as_secs().to_string()]).arg(program).args(words);
-        let output = command.current_dir(&self.directory).stdin(Stdio::null()).output()?;
+        command
+            .args(["--signal=KILL", &timeout.as_secs().to_string()])
+            .arg(program)
+            .args(words);
+        let output = command
+            .current_dir(&self.directory)
+            .stdin(Stdio::null())
+            .output()?;
         let errors = String::from_utf8_lossy(&output.stderr);
-        self.log(format_args!("$ {line}: {} {}", output.status, errors.trim_end()));
+        self.log(format_args!(
+            "$ {line}: {} {}",
+            output.status,
+            errors.trim_end()
+        ));
         Ok(output)
     }
 
@@ -352,12 +431,26 @@ impl Cluster {
         arguments: &str,
         timeout: Duration,
     ) -> Result<serde_json::Value> {
-        let options = format!("--json --yes --secret-file {SECRET_FILE} --endpoint {}", endpoints(via));
+        let options = format!(
+            "--json --yes --secret-file {SECRET_FILE} --endpoint {}",
+            endpoints(via)
+        );
         let output = self.output_of(&format!("quorate {options} {arguments}"), timeout)?;
         let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "`quorate {arguments}`: {} {}", output.status, errors.trim_end());
-        let result = output.stdout.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
-        serde_json::from_slice(result).with_context(|| format!("`quorate {arguments}` printed no JSON"))
+        ensure!(
+            output.status.success(),
+            "`quorate {arguments}`: {} {}",
+            output.status,
+            errors.trim_end()
+        );
+        let result = output
+            .stdout
+            .trim_ascii_end()
+            .rsplit(|byte| *byte == b'\n')
+            .next()
+            .unwrap_or_default();
+        serde_json::from_slice(result)
+            .with_context(|| format!("`quorate {arguments}` printed no JSON"))
     }
 
     /// Fails if a member has exited or panicked, or if its data directory has grown without bound.
@@ -367,10 +460,15 @@ impl Cluster {
             let path = entry?.path();
             if path.is_dir() {
                 let bytes = bytes_in(&path);
-                ensure!(bytes <= DIRECTORY_BYTES_MAX, "{} has grown to {bytes} bytes", path.display());
+                ensure!(
+                    bytes <= DIRECTORY_BYTES_MAX,
+                    "{} has grown to {bytes} bytes",
+                    path.display()
+                );
             } else if path.extension().is_some_and(|extension| extension == "log")
-                && let Some(line) =
-                    String::from_utf8_lossy(&fs::read(&path)?).lines().find(|line| line.contains("panicked"))
+                && let Some(line) = String::from_utf8_lossy(&fs::read(&path)?)
+                    .lines()
+                    .find(|line| line.contains("panicked"))
             {
                 bail!("{}: {line}", path.display());
             }
@@ -409,13 +507,24 @@ fn bytes_in(directory: &Path) -> u64 {
         Ok(metadata) => metadata.len(),
         Err(_) => 0,
     };
-    fs::read_dir(directory).into_iter().flatten().flatten().map(size).sum()
+    fs::read_dir(directory)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .map(size)
+        .sum()
 }
 
 fn find_libfaketime() -> Result<PathBuf> {
     let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
     let directories = [&multiarch, "/usr/lib64", "/usr/lib", "/usr/local/lib"];
-    let mut paths = directories.into_iter().map(|path| Path::new(path).join("faketime/libfaketimeMT.so.1"));
-    let missing = || anyhow!(Unsupported("libfaketime is not installed; see .ci/run".to_owned()));
+    let mut paths = directories
+        .into_iter()
+        .map(|path| Path::new(path).join("faketime/libfaketimeMT.so.1"));
+    let missing = || {
+        anyhow!(Unsupported(
+            "libfaketime is not installed; see .ci/run".to_owned()
+        ))
+    };
     paths.find(|path| path.is_file()).ok_or_else(missing)
 }

@@ -47,7 +47,11 @@ impl Fault {
         let inbound = outbound.clone().map(|(from, to)| (to, from));
         match self {
             Self::Kill | Self::KillAll | Self::Terminate => {
-                let victims = if self == Self::KillAll { cluster.members() } else { vec![victim] };
+                let victims = if self == Self::KillAll {
+                    cluster.members()
+                } else {
+                    vec![victim]
+                };
                 let was_running = if self == Self::Terminate {
                     cluster.terminate(victim)?
                 } else {
@@ -67,16 +71,27 @@ impl Fault {
             Self::OneWayCut if random.one_in(2) => cut(cluster, outbound, hold),
             Self::OneWayCut => cut(cluster, inbound, hold),
             Self::PartialCut => {
-                let other = host(*random.pick(&others).context("the cluster has only 1 member")?);
-                cut(cluster, [(host(victim), other), (other, host(victim))], hold)
+                let other = host(
+                    *random
+                        .pick(&others)
+                        .context("the cluster has only 1 member")?,
+                );
+                cut(
+                    cluster,
+                    [(host(victim), other), (other, host(victim))],
+                    hold,
+                )
             }
             Self::ResponseCut => cut(cluster, [(host(victim), CLIENT_HOST)], hold),
             Self::ClockJump => {
                 let size = CLOCK_JUMPS[random.below(CLOCK_JUMPS.len() as u64) as usize];
                 let offset = if random.one_in(2) { size } else { -size };
-                cluster.announce(format_args!("the clock of member {victim} jumps by {offset:+} s"));
+                cluster.announce(format_args!(
+                    "the clock of member {victim} jumps by {offset:+} s"
+                ));
                 cluster.set_clock(victim, offset)?;
-                let has_jumped = cluster.measure_clock(victim)?.abs_diff(offset) < size.unsigned_abs() / 2;
+                let has_jumped =
+                    cluster.measure_clock(victim)?.abs_diff(offset) < size.unsigned_abs() / 2;
                 hold()?;
                 cluster.set_clock(victim, 0)?;
                 Ok(has_jumped)
@@ -92,11 +107,20 @@ fn cut(
     hold: impl FnOnce() -> Result<()>,
 ) -> Result<bool> {
     let (network, links) = (&cluster.network, Vec::from_iter(links));
-    let sent_bytes = || links.iter().map(|(from, to)| network.sent_bytes(*from, *to)).sum::<u64>();
-    let names: Vec<_> =
-        links.iter().map(|(from, to)| (network.address(*from), network.address(*to))).collect();
+    let sent_bytes = || {
+        links
+            .iter()
+            .map(|(from, to)| network.sent_bytes(*from, *to))
+            .sum::<u64>()
+    };
+    let names: Vec<_> = links
+        .iter()
+        .map(|(from, to)| (network.address(*from), network.address(*to)))
+        .collect();
     cluster.log(format_args!("cut from, to: {names:?}"));
-    links.iter().for_each(|(from, to)| network.set_one_way(*from, *to, Link::CUT));
+    links
+        .iter()
+        .for_each(|(from, to)| network.set_one_way(*from, *to, Link::CUT));
     let before = sent_bytes();
     let held = hold();
     let has_dropped = sent_bytes() > before;

@@ -18,11 +18,17 @@ pub(crate) fn send(
 ) -> Result<BufReader<TcpStream>> {
     let mut stream = TcpStream::connect_timeout(&address, timeout.min(REQUEST_TIMEOUT))?;
     stream.set_read_timeout(Some(timeout))?;
-    let head = format!("{request} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}", body.len());
+    let head = format!(
+        "{request} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}",
+        body.len()
+    );
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
     let (mut response, mut head) = (BufReader::new(stream), String::new());
     while !head.ends_with("\r\n\r\n") {
-        ensure!(response.read_line(&mut head)? > 0, "the response is incomplete");
+        ensure!(
+            response.read_line(&mut head)? > 0,
+            "the response is incomplete"
+        );
     }
     let status = head.split(' ').nth(1).unwrap_or_default();
     if status != "200" {

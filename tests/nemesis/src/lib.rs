@@ -26,13 +26,20 @@ pub fn main() -> ExitCode {
     let options = Options::parse();
     let outcome = match &options.sandboxed {
         None => sandbox::run(&options),
-        Some(directory) => {
-            sandbox::prepare().and_then(|()| run::run(&options, directory)).map(|()| ExitCode::SUCCESS)
-        }
+        Some(directory) => sandbox::prepare()
+            .and_then(|()| run::run(&options, directory))
+            .map(|()| ExitCode::SUCCESS),
     };
     outcome.unwrap_or_else(|error| {
         let is_skipped = error.is::<Unsupported>();
-        eprintln!("{}: {error:#}", if is_skipped { "skipped" } else { "error" });
-        if is_skipped { ExitCode::from(SKIPPED) } else { ExitCode::FAILURE }
+        eprintln!(
+            "{}: {error:#}",
+            if is_skipped { "skipped" } else { "error" }
+        );
+        if is_skipped {
+            ExitCode::from(SKIPPED)
+        } else {
+            ExitCode::FAILURE
+        }
     })
 }

@@ -83,6 +83,9 @@ impl fmt::Display for Engine {
 pub(crate) fn programs() -> Result<PathBuf> {
     match env::var_os("QUORATE_PROGRAMS") {
         Some(directory) => Ok(path::absolute(directory)?),
-        None => Ok(env::current_exe()?.parent().context("the nemesis has no directory")?.to_owned()),
+        None => Ok(env::current_exe()?
+            .parent()
+            .context("the nemesis has no directory")?
+            .to_owned()),
     }
 }

@@ -36,23 +36,49 @@ struct Run<'a> {
 
 /// Executes a run in `directory`. Must be called in the sandbox.
 pub(crate) fn run(options: &Options, directory: &Path) -> Result<()> {
-    ensure!(!options.stale_reads || options.system == SystemName::Kv, "--stale-reads needs --system kv");
-    ensure!(!options.planner || options.system == SystemName::Bank, "--planner needs --system bank");
-    let has_partitions = matches!(options.system, SystemName::Bank | SystemName::DiskPartitions);
-    ensure!(!options.recover || has_partitions, "--recover needs --system bank or disk-partitions");
+    ensure!(
+        !options.stale_reads || options.system == SystemName::Kv,
+        "--stale-reads needs --system kv"
+    );
+    ensure!(
+        !options.planner || options.system == SystemName::Bank,
+        "--planner needs --system bank"
+    );
+    let has_partitions = matches!(
+        options.system,
+        SystemName::Bank | SystemName::DiskPartitions
+    );
+    ensure!(
+        !options.recover || has_partitions,
+        "--recover needs --system bank or disk-partitions"
+    );
     let cluster = Cluster::new(directory)?;
     cluster.program(registers::PORCUPINE)?;
-    cluster.announce(format_args!("{} on {}, seed {}", options.system, options.engine, options.seed));
+    cluster.announce(format_args!(
+        "{} on {}, seed {}",
+        options.system, options.engine, options.seed
+    ));
     // All further threads, and the programs that they run, inherit the host.
     cluster.network.run_on(CLIENT_HOST, || {
         let system = systems::start(options, &cluster)?;
         let operator = system.operator();
         operator.wait_until_healthy()?;
         let standard = systems::standard_workloads(&*system);
-        let workloads: Vec<_> = standard.iter().map(|it| &**it).chain(system.own_workloads()).collect();
+        let workloads: Vec<_> = standard
+            .iter()
+            .map(|it| &**it)
+            .chain(system.own_workloads())
+            .collect();
         let end = Instant::now() + Duration::from_secs(options.seconds);
         let random = Random::new(options.seed);
-        let run = Run { options, cluster: &cluster, operator, workloads: &workloads, random, end };
+        let run = Run {
+            options,
+            cluster: &cluster,
+            operator,
+            workloads: &workloads,
+            random,
+            end,
+        };
         run.execute();
         run.judge()
     })?
@@ -65,7 +91,8 @@ impl Run<'_> {
             for workload in self.workloads {
                 for number in 0..workload.clients() {
                     let random = self.random.stream(workload.name(), number);
-                    let client = Client::new(number, random, self.options.rate, self.cluster, &is_stopped);
+                    let client =
+                        Client::new(number, random, self.options.rate, self.cluster, &is_stopped);
                     threads.spawn(move || self.guard(|| workload.run_client(client)));
                 }
             }
@@ -86,28 +113,42 @@ impl Run<'_> {
             self.read_final_state();
         }
         self.guard(|| {
-            let Some(time) = self.operator.restore_backup()? else { return Ok(()) };
-            self.workloads.iter().try_for_each(|workload| workload.read_backup(self.cluster, &time))
+            let Some(time) = self.operator.restore_backup()? else {
+                return Ok(());
+            };
+            self.workloads
+                .iter()
+                .try_for_each(|workload| workload.read_backup(self.cluster, &time))
         });
         self.guard(|| self.cluster.check_members());
     }
 
     fn read_final_state(&self) {
-        self.workloads.iter().for_each(|workload| self.guard(|| workload.read_final_state(self.cluster)));
+        self.workloads
+            .iter()
+            .for_each(|workload| self.guard(|| workload.read_final_state(self.cluster)));
         self.guard(|| self.compare_replicas());
         self.guard(|| self.cluster.check_members());
     }
 
     fn compare_replicas(&self) -> Result<()> {
-        let compare = || self.cluster.quorate(&self.cluster.members(), "compare", TIMEOUT).map(drop);
-        if self.operator.can_compare() { self.cluster.retry("equal replicas", compare) } else { Ok(()) }
+        let compare = || {
+            self.cluster
+                .quorate(&self.cluster.members(), "compare", TIMEOUT)
+                .map(drop)
+        };
+        if self.operator.can_compare() {
+            self.cluster.retry("equal replicas", compare)
+        } else {
+            Ok(())
+        }
     }
 
     /// Runs `work`, unless the run has failed. An error or a panic fails the run.
     fn guard(&self, work: impl FnOnce() -> Result<()>) {
         if !self.cluster.has_failed()
-            && let Err(error) =
-                catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| Err(anyhow!("a thread has panicked")))
+            && let Err(error) = catch_unwind(AssertUnwindSafe(work))
+                .unwrap_or_else(|_| Err(anyhow!("a thread has panicked")))
         {
             self.cluster.fail(error);
         }
@@ -124,7 +165,9 @@ impl Run<'_> {
         let (mut missing, mut count, mut misses) = (kinds.to_vec(), 0, 0);
         while !missing.is_empty() || Instant::now() < self.end {
             ensure!(!self.cluster.has_failed(), "the run has failed");
-            let Some(&kind) = random.pick(if missing.is_empty() { kinds } else { &missing }) else { break };
+            let Some(&kind) = random.pick(if missing.is_empty() { kinds } else { &missing }) else {
+                break;
+            };
             if execute(kind, &mut random).with_context(|| format!("{kind:?}"))? {
                 missing.retain(|other| *other != kind);
                 (count, misses) = (count + 1, 0);
@@ -136,7 +179,8 @@ impl Run<'_> {
                 );
             }
         }
-        self.cluster.announce(format_args!("{count} {name} of {} kinds", kinds.len()));
+        self.cluster
+            .announce(format_args!("{count} {name} of {} kinds", kinds.len()));
         Ok(())
     }
 
@@ -145,11 +189,20 @@ impl Run<'_> {
         if self.options.stale_reads {
             return self.provoke_stale_read();
         }
-        let kinds =
-            if self.options.faults.is_empty() { Fault::value_variants() } else { &self.options.faults };
+        let kinds = if self.options.faults.is_empty() {
+            Fault::value_variants()
+        } else {
+            &self.options.faults
+        };
         self.schedule("faults", kinds, |fault, random| {
-            let any = *random.pick(&self.cluster.members()).context("the cluster has no members")?;
-            let victim = random.one_in(2).then(|| self.operator.leader()).flatten().unwrap_or(any);
+            let any = *random
+                .pick(&self.cluster.members())
+                .context("the cluster has no members")?;
+            let victim = random
+                .one_in(2)
+                .then(|| self.operator.leader())
+                .flatten()
+                .unwrap_or(any);
             // A process sees a new clock after up to 1 s.
             let shortest = if fault == Fault::ClockJump { 1500 } else { 200 };
             let time = Duration::from_millis(random.between(shortest, 2500));
@@ -160,15 +213,18 @@ impl Run<'_> {
                 _ => random.one_in(3),
             };
             let turn = self.cluster.fault_turn();
-            self.cluster.announce(format_args!("fault {fault:?} at member {victim}"));
+            self.cluster
+                .announce(format_args!("fault {fault:?} at member {victim}"));
             let has_occurred = fault.inject(self.cluster, victim, random, || {
                 sleep(time);
                 let is_excused = || !must_serve || self.cluster.is_degraded.load(Relaxed);
-                self.wait_for_progress(is_excused).context("a majority is healthy, but does not serve")
+                self.wait_for_progress(is_excused)
+                    .context("a majority is healthy, but does not serve")
             })?;
             drop(turn);
             self.cluster.log("the fault has ended");
-            self.wait_for_progress(|| false).context("the cluster does not recover")?;
+            self.wait_for_progress(|| false)
+                .context("the cluster does not recover")?;
             Ok(has_occurred)
         })
     }
@@ -184,9 +240,12 @@ impl Run<'_> {
             Fault::Isolate.inject(self.cluster, STALE_MEMBER, &mut random, hold)?;
             self.wait_for_progress(|| false)?;
             let verdicts = self.verdicts()?;
-            let accepting =
-                verdicts.iter().find(|verdict| verdict.detects_stale_reads && verdict.result.is_ok());
-            accepting.map_or(Ok(()), |verdict| bail!("the checker {} accepts the history", verdict.checker))
+            let accepting = verdicts
+                .iter()
+                .find(|verdict| verdict.detects_stale_reads && verdict.result.is_ok());
+            accepting.map_or(Ok(()), |verdict| {
+                bail!("the checker {} accepts the history", verdict.checker)
+            })
         })
     }
 
@@ -195,8 +254,14 @@ impl Run<'_> {
             [] if !self.options.stale_reads => self.operator.changes(),
             selected => selected,
         };
-        let unsupported = changes.iter().find(|change| !self.operator.changes().contains(change));
-        ensure!(unsupported.is_none(), "--changes must be among {:?}", self.operator.changes());
+        let unsupported = changes
+            .iter()
+            .find(|change| !self.operator.changes().contains(change));
+        ensure!(
+            unsupported.is_none(),
+            "--changes must be among {:?}",
+            self.operator.changes()
+        );
         let execute = |change, random: &mut Random| {
             sleep(Duration::from_millis(random.between(500, 2500)));
             self.cluster.announce(format_args!("change {change:?}"));
@@ -212,8 +277,12 @@ impl Run<'_> {
 
     /// Waits until each workload has completed further reads and writes.
     fn wait_for_progress(&self, is_excused: impl Fn() -> bool) -> Result<()> {
-        let goal = |workload: &&dyn Workload| workload.successes().get().map(|count| count + PROGRESS);
-        self.wait_for_successes(&self.workloads.iter().map(goal).collect::<Vec<_>>(), is_excused)
+        let goal =
+            |workload: &&dyn Workload| workload.successes().get().map(|count| count + PROGRESS);
+        self.wait_for_successes(
+            &self.workloads.iter().map(goal).collect::<Vec<_>>(),
+            is_excused,
+        )
     }
 
     /// Waits until each workload has reached its goal for reads and for writes.
@@ -232,17 +301,33 @@ impl Run<'_> {
     }
 
     fn verdicts(&self) -> Result<Vec<Verdict>> {
-        let verdicts = self.workloads.iter().map(|workload| workload.check(self.cluster));
-        Ok(verdicts.collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())
+        let verdicts = self
+            .workloads
+            .iter()
+            .map(|workload| workload.check(self.cluster));
+        Ok(verdicts
+            .collect::<Result<Vec<_>>>()?
+            .into_iter()
+            .flatten()
+            .collect())
     }
 
     /// Runs the checkers, also after a failure, and returns the result of the run.
     fn judge(&self) -> Result<()> {
         let mut wrong = Vec::new();
-        for Verdict { checker, detects_stale_reads, result } in self.verdicts()? {
+        for Verdict {
+            checker,
+            detects_stale_reads,
+            result,
+        } in self.verdicts()?
+        {
             match &result {
-                Ok(summary) => self.cluster.announce(format_args!("{checker} accepts: {summary}")),
-                Err(anomaly) => self.cluster.announce(format_args!("{checker} REJECTS: {anomaly}")),
+                Ok(summary) => self
+                    .cluster
+                    .announce(format_args!("{checker} accepts: {summary}")),
+                Err(anomaly) => self
+                    .cluster
+                    .announce(format_args!("{checker} REJECTS: {anomaly}")),
             }
             if result.is_err() != (self.options.stale_reads && detects_stale_reads) {
                 wrong.push(checker);
@@ -251,8 +336,16 @@ impl Run<'_> {
         if let Some(failure) = self.cluster.take_failure() {
             return Err(failure);
         }
-        let verb = if self.options.stale_reads { "misjudge" } else { "reject" };
-        ensure!(wrong.is_empty(), "these checkers {verb} the history: {}", wrong.join(", "));
+        let verb = if self.options.stale_reads {
+            "misjudge"
+        } else {
+            "reject"
+        };
+        ensure!(
+            wrong.is_empty(),
+            "these checkers {verb} the history: {}",
+            wrong.join(", ")
+        );
         self.cluster.announce("passed");
         Ok(())
     }

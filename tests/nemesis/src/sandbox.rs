@@ -11,8 +11,16 @@ use anyhow::{Context, Result, ensure};
 use crate::SKIPPED;
 use crate::options::{Options, programs};
 
-const NAMESPACES: [&str; 8] =
-    ["--user", "--map-root-user", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"];
+const NAMESPACES: [&str; 8] = [
+    "--user",
+    "--map-root-user",
+    "--net",
+    "--mount",
+    "--pid",
+    "--fork",
+    "--kill-child",
+    "--mount-proc",
+];
 
 /// The error of a machine that lacks a program or a privilege.
 #[derive(Debug)]
@@ -28,18 +36,34 @@ impl std::error::Error for Unsupported {}
 
 /// Runs the nemesis in the sandbox, with a new directory. Deletes the directory unless the run fails.
 pub(crate) fn run(options: &Options) -> Result<ExitCode> {
-    let probe = Command::new("unshare").args(NAMESPACES).arg("true").status();
+    let probe = Command::new("unshare")
+        .args(NAMESPACES)
+        .arg("true")
+        .status();
     let remedy = "install util-linux, and allow user namespaces";
-    ensure!(probe.is_ok_and(|status| status.success()), Unsupported(format!("`unshare` fails: {remedy}")));
+    ensure!(
+        probe.is_ok_and(|status| status.success()),
+        Unsupported(format!("`unshare` fails: {remedy}"))
+    );
 
     let parent = programs()?.with_file_name("nemesis");
     fs::create_dir_all(&parent).with_context(|| format!("cannot create {}", parent.display()))?;
     let prefix = format!("{}-{}-{}-", options.system, options.engine, options.seed);
-    let directory = tempfile::Builder::new().prefix(&prefix).tempdir_in(parent)?.keep();
+    let directory = tempfile::Builder::new()
+        .prefix(&prefix)
+        .tempdir_in(parent)?
+        .keep();
 
     let mut command = Command::new("unshare");
-    command.args(NAMESPACES).arg(env::current_exe()?).args(env::args_os().skip(1));
-    let mut sandbox = command.arg("--sandboxed").arg(&directory).stdin(Stdio::piped()).spawn()?;
+    command
+        .args(NAMESPACES)
+        .arg(env::current_exe()?)
+        .args(env::args_os().skip(1));
+    let mut sandbox = command
+        .arg("--sandboxed")
+        .arg(&directory)
+        .stdin(Stdio::piped())
+        .spawn()?;
     // The pipe closes however this process ends, and `prepare` then ends the sandbox.
     let _pipe = sandbox.stdin.take();
     let status = sandbox.wait()?;
@@ -49,7 +73,11 @@ pub(crate) fn run(options: &Options) -> Result<ExitCode> {
     } else {
         println!("logs and histories: {}", directory.display());
     }
-    Ok(ExitCode::from(if is_skipped { SKIPPED } else { u8::from(!status.success()) }))
+    Ok(ExitCode::from(if is_skipped {
+        SKIPPED
+    } else {
+        u8::from(!status.success())
+    }))
 }
 
 /// Prepares the sandbox from the inside.
@@ -61,10 +89,14 @@ pub(crate) fn prepare() -> Result<()> {
     });
     // `ip netns` and libfaketime name their files after process IDs, which are the same in every sandbox.
     for directory in ["/var/run", "/dev/shm"] {
-        let status = Command::new("mount").args(["-n", "-t", "tmpfs", "tmpfs", directory]).status();
+        let status = Command::new("mount")
+            .args(["-n", "-t", "tmpfs", "tmpfs", directory])
+            .status();
         ensure!(
             status.is_ok_and(|status| status.success()),
-            Unsupported(format!("cannot mount a private {directory} in a user namespace"))
+            Unsupported(format!(
+                "cannot mount a private {directory} in a user namespace"
+            ))
         );
     }
     Ok(())

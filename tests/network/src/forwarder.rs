@@ -36,18 +36,26 @@ impl Forwarder {
         let queues = Arc::new(Mutex::new(devices.iter().map(queues_of_host).collect()));
         let ((stopped, stop), (report_id, id)) = (io::pipe()?, mpsc::channel());
         let shared = queues.clone();
-        let thread = thread::Builder::new().name("network".to_owned()).spawn(move || {
-            // By default, the kernel may end a wait 50 µs late.
-            let _ = set_current_timer_slack(Some(NonZeroU64::MIN));
-            let _ = report_id.send(gettid().as_raw_nonzero());
-            if let Err(error) = forward(&devices, &shared, &stopped) {
-                eprintln!("the emulated network has stopped forwarding: {error}");
-            }
-        })?;
+        let thread = thread::Builder::new()
+            .name("network".to_owned())
+            .spawn(move || {
+                // By default, the kernel may end a wait 50 µs late.
+                let _ = set_current_timer_slack(Some(NonZeroU64::MIN));
+                let _ = report_id.send(gettid().as_raw_nonzero());
+                if let Err(error) = forward(&devices, &shared, &stopped) {
+                    eprintln!("the emulated network has stopped forwarding: {error}");
+                }
+            })?;
         let id = id.recv().map_err(io::Error::other)?.to_string();
-        let chrt = Command::new("chrt").args(["--fifo", "--pid", "1", &id]).output();
+        let chrt = Command::new("chrt")
+            .args(["--fifo", "--pid", "1", &id])
+            .output();
         let is_real_time = chrt.is_ok_and(|output| output.status.success());
-        Ok(Self { queues, running: Some((thread, stop)), is_real_time })
+        Ok(Self {
+            queues,
+            running: Some((thread, stop)),
+            is_real_time,
+        })
     }
 
     pub(crate) fn queues(&self) -> MutexGuard<'_, Queues> {
@@ -74,7 +82,10 @@ fn lock(queues: &Mutex<Queues>) -> MutexGuard<'_, Queues> {
 
 /// Forwards packets until the other end of `stopped` is closed.
 fn forward(devices: &[Tun], queues: &Mutex<Queues>, stopped: &PipeReader) -> io::Result<()> {
-    let mut inputs: Vec<_> = devices.iter().map(|device| PollFd::new(device, PollFlags::IN)).collect();
+    let mut inputs: Vec<_> = devices
+        .iter()
+        .map(|device| PollFd::new(device, PollFlags::IN))
+        .collect();
     inputs.push(PollFd::new(stopped, PollFlags::IN));
     let (mut buffer, mut random) = (vec![0; PACKET_BYTES_MAX], Random(0));
     while inputs[devices.len()].revents().is_empty() {
@@ -87,7 +98,10 @@ fn forward(devices: &[Tun], queues: &Mutex<Queues>, stopped: &PipeReader) -> io:
         let next_arrival = deliver(devices, &mut queues);
         drop(queues);
         let wait = next_arrival.map(|arrival| arrival.saturating_duration_since(Instant::now()));
-        match poll(&mut inputs, wait.and_then(|wait| Timespec::try_from(wait).ok()).as_ref()) {
+        match poll(
+            &mut inputs,
+            wait.and_then(|wait| Timespec::try_from(wait).ok()).as_ref(),
+        ) {
             Ok(_) | Err(Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
@@ -96,14 +110,22 @@ fn forward(devices: &[Tun], queues: &Mutex<Queues>, stopped: &PipeReader) -> io:
 }
 
 /// Moves the packets that a host has sent into `queues`, which is indexed by the receiving host.
-fn receive(device: &Tun, queues: &mut [Queue], buffer: &mut [u8], random: &mut Random) -> io::Result<()> {
+fn receive(
+    device: &Tun,
+    queues: &mut [Queue],
+    buffer: &mut [u8],
+    random: &mut Random,
+) -> io::Result<()> {
     for _ in 0..BATCH_PACKETS_MAX {
         let packet = match device.recv(buffer) {
             Ok(length) => &buffer[..length],
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
             Err(error) => return Err(error),
         };
-        if let Some(queue) = destination(packet).and_then(host_of).and_then(|to| queues.get_mut(to)) {
+        if let Some(queue) = destination(packet)
+            .and_then(host_of)
+            .and_then(|to| queues.get_mut(to))
+        {
             queue.push(packet, Instant::now(), random.next());
         }
     }
@@ -119,13 +141,20 @@ fn destination(packet: &[u8]) -> Option<Ipv4Addr> {
 /// Passes the packets that have arrived to their hosts, and returns the time of the next arrival.
 fn deliver(devices: &[Tun], queues: &mut Queues) -> Option<Instant> {
     let now = Instant::now();
-    for (queue, device) in queues.iter_mut().flat_map(|of_host| of_host.iter_mut().zip(devices)) {
+    for (queue, device) in queues
+        .iter_mut()
+        .flat_map(|of_host| of_host.iter_mut().zip(devices))
+    {
         while let Some(packet) = queue.pop(now) {
             // A packet that the host does not accept is lost.
             let _ = device.send(&packet);
         }
     }
-    queues.iter().flatten().filter_map(Queue::next_arrival).min()
+    queues
+        .iter()
+        .flatten()
+        .filter_map(Queue::next_arrival)
+        .min()
 }
 
 /// A linear congruential generator with Knuth's constants. Every network draws the same sequence.
@@ -134,7 +163,10 @@ struct Random(u64);
 impl Random {
     /// Returns a number in `0.0..1.0`.
     fn next(&mut self) -> f64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.0 = self
+            .0
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         f64::from((self.0 >> 32) as u32) / (f64::from(u32::MAX) + 1.0)
     }
 }

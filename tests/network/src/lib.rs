@@ -65,7 +65,10 @@ impl Network {
         namespace::delete_stale();
         let created: io::Result<Vec<_>> = (0..hosts).map(Namespace::create).collect();
         let (namespaces, devices) = created?.into_iter().unzip();
-        Ok(Self { forwarder: Forwarder::start(devices)?, namespaces })
+        Ok(Self {
+            forwarder: Forwarder::start(devices)?,
+            namespaces,
+        })
     }
 
     /// Returns the number of hosts.
@@ -89,8 +92,11 @@ impl Network {
     pub fn run_on<T: Send>(&self, host: usize, work: impl FnOnce() -> T + Send) -> io::Result<T> {
         let namespace = &self.namespaces[host];
         thread::scope(|scope| {
-            let thread = thread::Builder::new().spawn_scoped(scope, || namespace.enter().map(|()| work()))?;
-            thread.join().unwrap_or_else(|payload| panic::resume_unwind(payload))
+            let thread = thread::Builder::new()
+                .spawn_scoped(scope, || namespace.enter().map(|()| work()))?;
+            thread
+                .join()
+                .unwrap_or_else(|payload| panic::resume_unwind(payload))
         })
     }
 
@@ -107,7 +113,11 @@ impl Network {
 
     /// Sets all links. This also ends all cuts.
     pub fn set_all(&self, link: Link) {
-        self.forwarder.queues().iter_mut().flatten().for_each(|queue| queue.link = link);
+        self.forwarder
+            .queues()
+            .iter_mut()
+            .flatten()
+            .for_each(|queue| queue.link = link);
     }
 
     /// Cuts all links from and to `host`. No connection is reset.
@@ -124,14 +134,19 @@ impl Network {
     pub fn round_trip(&self, a: usize, b: usize) -> io::Result<Duration> {
         let bind = |host| {
             let socket = self.run_on(host, || UdpSocket::bind((self.address(host), 0)))??;
-            socket.set_read_timeout(Some(Duration::from_secs(10))).map(|()| socket)
+            socket
+                .set_read_timeout(Some(Duration::from_secs(10)))
+                .map(|()| socket)
         };
         let (near, far) = (bind(a)?, bind(b)?);
         let begin = Instant::now();
         for (sender, receiver) in [(&near, &far), (&far, &near)] {
             sender.send_to(&[0], receiver.local_addr()?)?;
             receiver.recv(&mut [0]).map_err(|error| {
-                io::Error::new(error.kind(), format!("no round trip between hosts {a} and {b}: {error}"))
+                io::Error::new(
+                    error.kind(),
+                    format!("no round trip between hosts {a} and {b}: {error}"),
+                )
             })?;
         }
         Ok(begin.elapsed())

@@ -22,15 +22,24 @@ pub struct Link {
 
 impl Link {
     /// A link that loses every packet.
-    pub const CUT: Self = Self { delay: Duration::ZERO, loss: 1.0, megabits_per_second: None };
+    pub const CUT: Self = Self {
+        delay: Duration::ZERO,
+        loss: 1.0,
+        megabits_per_second: None,
+    };
 
     /// Returns a link with a delay of half of `round_trip`.
     pub fn with_round_trip(round_trip: Duration) -> Self {
-        Self { delay: round_trip / 2, ..Self::default() }
+        Self {
+            delay: round_trip / 2,
+            ..Self::default()
+        }
     }
 
     fn transmission_time(&self, bytes: usize) -> Duration {
-        let nanos = self.megabits_per_second.map_or(0, |rate| bytes as u64 * 8000 / u64::from(rate.get()));
+        let nanos = self
+            .megabits_per_second
+            .map_or(0, |rate| bytes as u64 * 8000 / u64::from(rate.get()));
         Duration::from_nanos(nanos)
     }
 }
@@ -50,13 +59,18 @@ impl Queue {
     /// Queues or drops a packet that was sent at `now`. `random` is uniform in `0.0..1.0`.
     pub(crate) fn push(&mut self, packet: &[u8], now: Instant, random: f64) {
         self.sent_bytes += packet.len() as u64;
-        let start = self.busy_until.map_or(now, |busy_until| busy_until.max(now));
-        let is_full = start - now > WAIT_TIME_MAX || self.inflight_bytes + packet.len() > INFLIGHT_BYTES_MAX;
+        let start = self
+            .busy_until
+            .map_or(now, |busy_until| busy_until.max(now));
+        let is_full =
+            start - now > WAIT_TIME_MAX || self.inflight_bytes + packet.len() > INFLIGHT_BYTES_MAX;
         if is_full || random < self.link.loss {
             return;
         }
         let end = start + self.link.transmission_time(packet.len());
-        let Some(arrival) = end.checked_add(self.link.delay) else { return };
+        let Some(arrival) = end.checked_add(self.link.delay) else {
+            return;
+        };
         self.busy_until = Some(end);
         self.inflight_bytes += packet.len();
         self.packets.push_back((arrival, packet.to_vec()));
@@ -89,8 +103,18 @@ mod tests {
 
     #[test]
     fn limited_bandwidth_spaces_packets_and_drops_the_excess() {
-        let link = Link { delay: 10 * MS, megabits_per_second: NonZeroU32::new(8), ..Link::default() };
-        let (mut queue, now) = (Queue { link, ..Queue::default() }, Instant::now());
+        let link = Link {
+            delay: 10 * MS,
+            megabits_per_second: NonZeroU32::new(8),
+            ..Link::default()
+        };
+        let (mut queue, now) = (
+            Queue {
+                link,
+                ..Queue::default()
+            },
+            Instant::now(),
+        );
         (0..100).for_each(|_| queue.push(&[0; 1000], now, 0.5));
         assert_eq!(queue.next_arrival(), Some(now + 11 * MS));
         assert_eq!(count_arrived(&mut queue, now + 30 * MS), 20);
@@ -100,7 +124,11 @@ mod tests {
 
     #[test]
     fn full_link_drops_packets_until_some_arrive() {
-        let (mut queue, now, packet) = (Queue::default(), Instant::now(), vec![0; INFLIGHT_BYTES_MAX / 4]);
+        let (mut queue, now, packet) = (
+            Queue::default(),
+            Instant::now(),
+            vec![0; INFLIGHT_BYTES_MAX / 4],
+        );
         for _ in 0..2 {
             (0..5).for_each(|_| queue.push(&packet, now, 0.5));
             assert_eq!(count_arrived(&mut queue, now), 4);

@@ -29,18 +29,25 @@ impl Namespace {
     /// Creates the namespace of `host`, and returns it with its only device besides loopback.
     pub(crate) fn create(host: usize) -> io::Result<(Self, Tun)> {
         static SERIAL: AtomicU64 = AtomicU64::new(0);
-        let mut device = Tun::new().map_err(|error| unsupported("cannot create a TUN device", &error))?;
+        let mut device =
+            Tun::new().map_err(|error| unsupported("cannot create a TUN device", &error))?;
         device.set_nonblocking(true)?;
         let name = format!("{PREFIX}{}-{}", process::id(), SERIAL.fetch_add(1, Relaxed));
         // The name can exist already, if an ended process had the same ID.
         delete(&name);
-        ip(&format!("netns add {name}")).map_err(|error| unsupported("cannot create a namespace", &error))?;
+        ip(&format!("netns add {name}"))
+            .map_err(|error| unsupported("cannot create a namespace", &error))?;
         let namespace = Self { name, host };
         let (name, address) = (&namespace.name, namespace.address());
         let device_name = device.name()?.name();
-        ip(&format!("link set {} netns {name} name eth0", device_name.display()))?;
+        ip(&format!(
+            "link set {} netns {name} name eth0",
+            device_name.display()
+        ))?;
         ip(&format!("-n {name} address add {address}/24 dev eth0"))?;
-        ip(&format!("-n {name} link set eth0 mtu {PACKET_BYTES_MAX} txqueuelen 10000 up"))?;
+        ip(&format!(
+            "-n {name} link set eth0 mtu {PACKET_BYTES_MAX} txqueuelen 10000 up"
+        ))?;
         ip(&format!("-n {name} link set lo up"))?;
         Ok((namespace, device))
     }
@@ -51,14 +58,20 @@ impl Namespace {
 
     pub(crate) fn command(&self, program: &OsStr) -> Command {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={DIRECTORY}/{}", self.name)).arg("--").arg(program);
+        command
+            .arg(format!("--net={DIRECTORY}/{}", self.name))
+            .arg("--")
+            .arg(program);
         command
     }
 
     /// Moves the calling thread into the namespace.
     pub(crate) fn enter(&self) -> io::Result<()> {
         let file = File::open(Path::new(DIRECTORY).join(&self.name))?;
-        Ok(move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?)
+        Ok(move_into_link_name_space(
+            file.as_fd(),
+            Some(LinkNameSpaceType::Network),
+        )?)
     }
 }
 
@@ -70,7 +83,9 @@ impl Drop for Namespace {
 
 /// Returns the index of the host that would have `address`.
 pub(crate) fn host_of(address: Ipv4Addr) -> Option<usize> {
-    let [10, 77, 0, last] = address.octets() else { return None };
+    let [10, 77, 0, last] = address.octets() else {
+        return None;
+    };
     usize::from(last).checked_sub(1)
 }
 
@@ -99,15 +114,23 @@ fn delete(name: &str) {
 
 /// Runs `ip` with the space-separated `arguments`.
 fn ip(arguments: &str) -> io::Result<()> {
-    let failure = |cause: &str| io::Error::other(format!("`ip {arguments}` failed: {}", cause.trim()));
+    let failure =
+        |cause: &str| io::Error::other(format!("`ip {arguments}` failed: {}", cause.trim()));
     let output = Command::new("ip").args(arguments.split(' ')).output();
     let output = output.map_err(|error| failure(&error.to_string()))?;
-    if output.status.success() { Ok(()) } else { Err(failure(&String::from_utf8_lossy(&output.stderr))) }
+    if output.status.success() {
+        Ok(())
+    } else {
+        Err(failure(&String::from_utf8_lossy(&output.stderr)))
+    }
 }
 
 fn unsupported(what: &str, cause: &io::Error) -> io::Error {
     let remedy = "run as root, on a system with /dev/net/tun and iproute2";
-    io::Error::new(ErrorKind::Unsupported, format!("the emulated network {what} ({cause}): {remedy}"))
+    io::Error::new(
+        ErrorKind::Unsupported,
+        format!("the emulated network {what} ({cause}): {remedy}"),
+    )
 }
 
 #[cfg(test)]
@@ -117,7 +140,12 @@ mod tests {
     #[test]
     fn foreign_namespace_has_no_owner() {
         assert_eq!(owner("quorate-network-12-3"), Some(12));
-        for name in ["blue-12-3", "quorate-network-12", "quorate-network-12-a", "quorate-network-a-3"] {
+        for name in [
+            "blue-12-3",
+            "quorate-network-12",
+            "quorate-network-12-a",
+            "quorate-network-a-3",
+        ] {
             assert_eq!(owner(name), None, "{name}");
         }
     }

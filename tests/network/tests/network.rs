@@ -27,7 +27,10 @@ fn network(hosts: usize) -> Option<Network> {
 }
 
 fn bind(network: &Network, host: usize) -> UdpSocket {
-    let socket = network.run_on(host, || UdpSocket::bind((network.address(host), 7))).unwrap().unwrap();
+    let socket = network
+        .run_on(host, || UdpSocket::bind((network.address(host), 7)))
+        .unwrap()
+        .unwrap();
     socket.set_read_timeout(TIMEOUT).unwrap();
     socket
 }
@@ -37,10 +40,21 @@ fn count_delivered(network: &Network, from: usize, to: usize, count: u64) -> usi
     let (sender, receiver) = (bind(network, from), bind(network, to));
     // A packet has 28 bytes of IP and UDP headers.
     let (expected_bytes, begin) = (network.sent_bytes(from, to) + 29 * count, Instant::now());
-    let send = |byte| assert_eq!(sender.send_to(&[byte], receiver.local_addr().unwrap()).unwrap(), 1);
+    let send = |byte| {
+        assert_eq!(
+            sender
+                .send_to(&[byte], receiver.local_addr().unwrap())
+                .unwrap(),
+            1
+        )
+    };
     (0..count).for_each(|_| send(0));
     while network.sent_bytes(from, to) != expected_bytes {
-        assert!(Some(begin.elapsed()) < TIMEOUT, "the counter is at {}", network.sent_bytes(from, to));
+        assert!(
+            Some(begin.elapsed()) < TIMEOUT,
+            "the counter is at {}",
+            network.sent_bytes(from, to)
+        );
         thread::sleep(Duration::from_millis(1));
     }
     // Packets arrive in order, so a last datagram marks the end.
@@ -51,13 +65,22 @@ fn count_delivered(network: &Network, from: usize, to: usize, count: u64) -> usi
         receiver.recv(&mut byte).unwrap();
         byte[0]
     };
-    iter::repeat_with(receive).take_while(|byte| *byte == 0).count()
+    iter::repeat_with(receive)
+        .take_while(|byte| *byte == 0)
+        .count()
 }
 
 #[test]
 fn round_trip_takes_at_least_both_delays() {
     let Some(network) = network(2) else { return };
-    network.set_one_way(0, 1, Link { delay: Duration::from_millis(100), ..Link::default() });
+    network.set_one_way(
+        0,
+        1,
+        Link {
+            delay: Duration::from_millis(100),
+            ..Link::default()
+        },
+    );
     network.set_one_way(1, 0, Link::with_round_trip(Duration::from_millis(400)));
     assert!(network.round_trip(0, 1).unwrap() >= Duration::from_millis(300));
 }
@@ -75,14 +98,18 @@ fn cut_drops_packets_of_its_direction_only() {
 fn isolated_host_neither_sends_nor_receives() {
     let Some(network) = network(3) else { return };
     network.isolate(2);
-    let delivered = [(0, 1), (0, 2), (2, 1)].map(|(from, to)| count_delivered(&network, from, to, 10));
+    let delivered =
+        [(0, 1), (0, 2), (2, 1)].map(|(from, to)| count_delivered(&network, from, to, 10));
     assert_eq!(delivered, [10, 0, 0]);
 }
 
 #[test]
 fn lossy_link_drops_its_share() {
     let Some(network) = network(2) else { return };
-    network.set_all(Link { loss: 0.75, ..Link::default() });
+    network.set_all(Link {
+        loss: 0.75,
+        ..Link::default()
+    });
     let delivered = count_delivered(&network, 0, 1, 400);
     assert!((70..130).contains(&delivered), "{delivered}");
 }
@@ -90,11 +117,23 @@ fn lossy_link_drops_its_share() {
 #[test]
 fn tcp_over_slow_lossy_link_delivers_everything() {
     let Some(network) = network(2) else { return };
-    network.set_all(Link { loss: 0.02, megabits_per_second: NonZeroU32::new(16), ..Link::default() });
+    network.set_all(Link {
+        loss: 0.02,
+        megabits_per_second: NonZeroU32::new(16),
+        ..Link::default()
+    });
     let address = (network.address(1), 7);
-    let listener = network.run_on(1, || TcpListener::bind(address)).unwrap().unwrap();
-    let mut sender = network.run_on(0, || TcpStream::connect(address)).unwrap().unwrap();
-    let sent: Vec<u8> = (0..1_000_000_u32).map(|index| (index % 251) as u8).collect();
+    let listener = network
+        .run_on(1, || TcpListener::bind(address))
+        .unwrap()
+        .unwrap();
+    let mut sender = network
+        .run_on(0, || TcpStream::connect(address))
+        .unwrap()
+        .unwrap();
+    let sent: Vec<u8> = (0..1_000_000_u32)
+        .map(|index| (index % 251) as u8)
+        .collect();
     let (begin, mut received, bytes) = (Instant::now(), Vec::new(), sent.clone());
     thread::spawn(move || sender.write_all(&bytes).unwrap());
     let (mut receiver, _) = listener.accept().unwrap();
@@ -107,15 +146,30 @@ fn tcp_over_slow_lossy_link_delivers_everything() {
 #[test]
 fn command_runs_on_its_host() {
     let Some(network) = network(2) else { return };
-    let output = network.command_on(1, "ip").args(["-brief", "address"]).output().unwrap();
-    assert!(String::from_utf8_lossy(&output.stdout).contains("10.77.0.2/24"), "{output:?}");
+    let output = network
+        .command_on(1, "ip")
+        .args(["-brief", "address"])
+        .output()
+        .unwrap();
+    assert!(
+        String::from_utf8_lossy(&output.stdout).contains("10.77.0.2/24"),
+        "{output:?}"
+    );
 }
 
 /// Returns the file that names the namespace of `host`.
 fn namespace_file(network: &Network, host: usize) -> PathBuf {
-    let inode = |path: &Path| fs::metadata(path).ok().map(|metadata| (metadata.dev(), metadata.ino()));
-    let own = network.run_on(host, || inode(Path::new("/proc/thread-self/ns/net"))).unwrap();
-    let mut files = fs::read_dir("/var/run/netns").unwrap().map(|entry| entry.unwrap().path());
+    let inode = |path: &Path| {
+        fs::metadata(path)
+            .ok()
+            .map(|metadata| (metadata.dev(), metadata.ino()))
+    };
+    let own = network
+        .run_on(host, || inode(Path::new("/proc/thread-self/ns/net")))
+        .unwrap();
+    let mut files = fs::read_dir("/var/run/netns")
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     files.find(|file| inode(file) == own).unwrap()
 }
 
@@ -126,7 +180,13 @@ fn namespaces_of_dropped_networks_and_ended_processes_are_deleted() {
     ended.wait().unwrap();
     let stale = format!("quorate-network-{}-0", ended.id());
     // A concurrent test can delete the namespace while `ip` creates it.
-    assert!((0..10).any(|_| Command::new("ip").args(["netns", "add", &stale]).status().unwrap().success()));
+    assert!((0..10).any(|_| {
+        Command::new("ip")
+            .args(["netns", "add", &stale])
+            .status()
+            .unwrap()
+            .success()
+    }));
     let (file, _second) = (namespace_file(&first, 0), network(1));
     assert!(file.exists() && !file.with_file_name(stale).exists());
     drop(first);
@@ -136,6 +196,9 @@ fn namespaces_of_dropped_networks_and_ended_processes_are_deleted() {
 #[test]
 fn invalid_number_of_hosts_is_refused() {
     for hosts in [0, HOSTS_MAX + 1] {
-        assert_eq!(Network::new(hosts).err().map(|error| error.kind()), Some(ErrorKind::InvalidInput));
+        assert_eq!(
+            Network::new(hosts).err().map(|error| error.kind()),
+            Some(ErrorKind::InvalidInput)
+        );
     }
 }

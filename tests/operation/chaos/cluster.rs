@@ -28,18 +28,29 @@ impl Proxied {
         let network = TcpNetwork::new(MEMBERS);
         let mut wires = BTreeMap::new();
         let mut peers: BTreeMap<u64, Vec<_>> = BTreeMap::new();
-        for (from, to) in MEMBERS.iter().flat_map(|from| MEMBERS.map(|to| (*from, to))) {
+        for (from, to) in MEMBERS
+            .iter()
+            .flat_map(|from| MEMBERS.map(|to| (*from, to)))
+        {
             let wire = Wire::to(network.address(to));
             peers.entry(from).or_default().push((to, wire.address()));
             wires.insert((from, to), wire);
         }
         // Detect a dead peer within 1 s.
         let config = TcpConfig::default().silence_max(Duration::from_secs(1));
-        let setup = ClusterSetup::<Selected>::new("chaos", MEMBERS)
-            .transports(move |id| network.listen(id).with_peers(id, &peers[&id]).with_config(config.clone()));
+        let setup = ClusterSetup::<Selected>::new("chaos", MEMBERS).transports(move |id| {
+            network
+                .listen(id)
+                .with_peers(id, &peers[&id])
+                .with_config(config.clone())
+        });
         println!("engine {}", selected::name());
-        let mut proxied =
-            Self { cluster: setup.start(Ledger::default), wires, next: 0, answered: Vec::new() };
+        let mut proxied = Self {
+            cluster: setup.start(Ledger::default),
+            wires,
+            next: 0,
+            answered: Vec::new(),
+        };
         proxied.write(1).await;
         proxied
     }
@@ -54,7 +65,10 @@ impl Proxied {
 
     /// Injects `fault` into all connections to and from `victim`.
     pub(crate) fn inject_fault(&self, victim: u64, fault: Fault) {
-        let wires = self.wires.iter().filter(|((from, to), _)| *from == victim || *to == victim);
+        let wires = self
+            .wires
+            .iter()
+            .filter(|((from, to), _)| *from == victim || *to == victim);
         wires.for_each(|(_, wire)| wire.set(fault));
     }
 
@@ -112,13 +126,21 @@ impl Proxied {
         self.write(1).await;
         let mut contents = Vec::new();
         for node in self.cluster.nodes() {
-            contents.push(eventually("a read", async || node.read(|ledger| ledger.0.clone()).await).await);
+            contents.push(
+                eventually("a read", async || {
+                    node.read(|ledger| ledger.0.clone()).await
+                })
+                .await,
+            );
         }
         assert!(
             BTreeSet::from_iter(&contents[0]).len() == contents[0].len(),
             "something was written twice: {contents:?}"
         );
-        let missing = self.answered.iter().find(|number| !contents[0].contains(number));
+        let missing = self
+            .answered
+            .iter()
+            .find(|number| !contents[0].contains(number));
         assert_eq!(missing, None, "answered, and lost");
         // An abandoned write may still be committed between two reads, but then on all nodes.
         assert!(contents[2].starts_with(&contents[0]), "two nodes differ");

@@ -17,9 +17,14 @@ fn acknowledged_writes_survive_every_fault() {
     on_a_cluster(async |cluster, _, _| {
         let faults = [
             Fault::Delay(Duration::from_millis(30)),
-            Fault::Throttle { bytes_per_second: 20_000 },
+            Fault::Throttle {
+                bytes_per_second: 20_000,
+            },
             Fault::CutAfter { bytes: 1_000 },
-            Fault::LateAfter { bytes: 1_000, late: Duration::from_millis(50) },
+            Fault::LateAfter {
+                bytes: 1_000,
+                late: Duration::from_millis(50),
+            },
             Fault::Reset,
             Fault::Silent,
         ];
@@ -52,10 +57,13 @@ fn one_way_silence_stops_no_other_node() {
 fn proposal_with_unreachable_leader_waits_for_connection() {
     on_a_cluster(async |cluster, leader, follower| {
         cluster.wire(follower, leader).set(Fault::Reset);
-        let is_cut_off =
-            |peer: &PeerConnection| peer.peer == NodeId(leader) && peer.reach == ConnectionState::Closed;
-        eventually("the connection closes", async || cluster.connections(follower).iter().any(is_cut_off))
-            .await;
+        let is_cut_off = |peer: &PeerConnection| {
+            peer.peer == NodeId(leader) && peer.reach == ConnectionState::Closed
+        };
+        eventually("the connection closes", async || {
+            cluster.connections(follower).iter().any(is_cut_off)
+        })
+        .await;
         sleep(Duration::from_millis(500)).await; // the follower receives heartbeats meanwhile
         let heal = async {
             sleep(Duration::from_millis(500)).await;
@@ -73,8 +81,12 @@ fn flapping_connection_loses_no_acknowledged_write() {
     on_a_cluster(async |cluster, leader, follower| {
         for round in 1..20_usize {
             let bytes = 97 * round;
-            cluster.wire(leader, follower).set(Fault::CutAfter { bytes });
-            cluster.wire(follower, leader).set(Fault::CutAfter { bytes: bytes * 3 });
+            cluster
+                .wire(leader, follower)
+                .set(Fault::CutAfter { bytes });
+            cluster
+                .wire(follower, leader)
+                .set(Fault::CutAfter { bytes: bytes * 3 });
             cluster.write(10).await;
         }
         cluster.heal();
@@ -95,7 +107,10 @@ fn late_frames_of_old_connection_lose_no_acknowledged_write() {
         for round in 1..20_usize {
             let late = Duration::from_millis(20 * (round as u64 % 5 + 1));
             for (from, to) in [(leader, follower), (follower, leader)] {
-                cluster.wire(from, to).set(Fault::LateAfter { bytes: 97 * round, late });
+                cluster.wire(from, to).set(Fault::LateAfter {
+                    bytes: 97 * round,
+                    late,
+                });
             }
             cluster.write(10).await;
         }

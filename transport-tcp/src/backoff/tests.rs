@@ -23,5 +23,8 @@ fn delay_is_uniformly_distributed() {
         let wait = JitteredBackoff::new(second, second, seed).next_delay();
         quarters[(wait.as_millis() / 251) as usize] += 1;
     }
-    assert!(quarters.iter().all(|count| (200..300).contains(count)), "{quarters:?}");
+    assert!(
+        quarters.iter().all(|count| (200..300).contains(count)),
+        "{quarters:?}"
+    );
 }

@@ -19,12 +19,25 @@ fn decoder() -> Decoder {
 /// Returns the header of a first frame that claims a head and a body of these lengths.
 fn header_with_lengths(version: u8, kind: Kind, head_len: u32, body_len: u32) -> Header {
     let (kind, group, sequence, payload_checksum) = (kind as u8, 0, 0, 0);
-    Header { version, kind, flags: 1, lane: 0, head_len, body_len, group, sequence, payload_checksum }
+    Header {
+        version,
+        kind,
+        flags: 1,
+        lane: 0,
+        head_len,
+        body_len,
+        group,
+        sequence,
+        payload_checksum,
+    }
 }
 
 fn frames() -> impl Strategy<Value = Vec<Frame>> {
     let part = || vec(any::<u8>(), 0..200).prop_map(Bytes::from);
-    vec((part(), part()).prop_map(|(head, body)| Frame { head, body }), 0..6)
+    vec(
+        (part(), part()).prop_map(|(head, body)| Frame { head, body }),
+        0..6,
+    )
 }
 
 fn encode(frames: &[Frame]) -> Vec<u8> {
@@ -111,8 +124,10 @@ proptest! {
 
 #[test]
 fn any_flipped_bit_is_detected() {
-    let sent =
-        [Frame { head: Bytes::from_static(b"head"), body: Bytes::from_static(b"a body of some length") }];
+    let sent = [Frame {
+        head: Bytes::from_static(b"head"),
+        body: Bytes::from_static(b"a body of some length"),
+    }];
     let bytes = encode(&sent);
     for bit in 0..bytes.len() * 8 {
         let mut damaged = bytes.clone();
@@ -120,7 +135,10 @@ fn any_flipped_bit_is_detected() {
         let mut decoder = decoder();
         decoder.bytes.extend_from_slice(&damaged);
         let (out, error) = drain(&mut decoder);
-        assert!(out.is_empty() && error.is_some(), "bit {bit} went unnoticed");
+        assert!(
+            out.is_empty() && error.is_some(),
+            "bit {bit} went unnoticed"
+        );
     }
 }
 
@@ -130,25 +148,49 @@ fn oversized_length_fails_before_allocation() {
     let mut decoder = decoder();
     decoder.bytes.extend_from_slice(&header.encode());
     let bytes = 2 * u64::from(u32::MAX);
-    assert_eq!(drain(&mut decoder).1, Some(FrameError::TooLarge { bytes, bytes_max: BYTES_MAX }));
+    assert_eq!(
+        drain(&mut decoder).1,
+        Some(FrameError::TooLarge {
+            bytes,
+            bytes_max: BYTES_MAX
+        })
+    );
     assert!(decoder.bytes.capacity() <= 64);
 }
 
 /// A large payload takes over the read buffer, and a small payload keeps no shared buffer alive.
 #[test]
 fn payload_does_not_retain_shared_buffer() {
-    for (body_bytes, is_copied) in [(0, true), (100, true), (COPIED_BYTES_MAX, false), (1 << 20, false)] {
-        let sent = Frame { head: Bytes::from_static(b"head"), body: vec![7; body_bytes].into() };
-        let next = Frame { head: Bytes::from_static(b"next"), body: Bytes::new() };
+    for (body_bytes, is_copied) in [
+        (0, true),
+        (100, true),
+        (COPIED_BYTES_MAX, false),
+        (1 << 20, false),
+    ] {
+        let sent = Frame {
+            head: Bytes::from_static(b"head"),
+            body: vec![7; body_bytes].into(),
+        };
+        let next = Frame {
+            head: Bytes::from_static(b"next"),
+            body: Bytes::new(),
+        };
         let mut decoder = Decoder::new(2 << 20);
         decoder.agree(1, 2 << 20);
         decoder.feed(&encode(&[sent.clone(), next.clone()]));
         let read_at = decoder.bytes.as_ptr() as usize;
         let (_, frame) = decoder.next().unwrap().unwrap();
         assert_eq!(frame, sent);
-        assert_eq!(frame.head.as_ptr() as usize != read_at + HEADER_BYTES, is_copied, "{body_bytes} bytes");
+        assert_eq!(
+            frame.head.as_ptr() as usize != read_at + HEADER_BYTES,
+            is_copied,
+            "{body_bytes} bytes"
+        );
         assert_eq!(drain(&mut decoder), (vec![next], None));
-        assert!(decoder.capacity() <= READ_BYTES, "the decoder releases the payload's buffer");
+        assert!(
+            decoder.capacity() <= READ_BYTES,
+            "the decoder releases the payload's buffer"
+        );
     }
 }
 
@@ -163,6 +205,10 @@ fn handshake_decoder_allocates_little_for_any_length() {
         let too_large = matches!(decoder.next(), Err(FrameError::TooLarge { .. }));
         assert_eq!(too_large, claimed > 1_024);
         decoder.feed(&[]);
-        assert!(decoder.capacity() <= CAPACITY_MAX, "{} bytes for a claim of {claimed}", decoder.capacity());
+        assert!(
+            decoder.capacity() <= CAPACITY_MAX,
+            "{} bytes for a claim of {claimed}",
+            decoder.capacity()
+        );
     }
 }

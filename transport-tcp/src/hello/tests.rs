@@ -45,9 +45,14 @@ fn hello_matches_golden_bytes() {
 #[test]
 fn hello_with_secret_and_proof_match_golden_bytes() {
     let hello = hello().with_proof([0xab; NONCE_BYTES]).encode();
-    assert_eq!(hex(&hello[61..]), format!("0300000002000000{}", "ab".repeat(32)));
+    assert_eq!(
+        hex(&hello[61..]),
+        format!("0300000002000000{}", "ab".repeat(32))
+    );
     let secret = Secret::new("sixteen bytes ok").unwrap();
-    let proof = secret.proving_key(false).proof(Side::Caller, &hello, b"the answer");
+    let proof = secret
+        .proving_key(false)
+        .proof(Side::Caller, &hello, b"the answer");
     let bytes = FrameEncoder::new().encode_frame(Kind::Proof, Bytes::copy_from_slice(&proof));
     let expected = "
         71460006 01000000 20000000 00000000 00000000 00000000 cdc66287 b8d22b2a
@@ -58,18 +63,45 @@ fn hello_with_secret_and_proof_match_golden_bytes() {
 #[test]
 fn missing_required_feature_is_refused_on_both_sides() {
     let local_hello = hello();
-    let peer_hello = Hello { from: NodeId(2), to: NodeId(1), store: StoreId(2), ..hello() };
+    let peer_hello = Hello {
+        from: NodeId(2),
+        to: NodeId(1),
+        store: StoreId(2),
+        ..hello()
+    };
     let with_secret = peer_hello.clone().with_proof([1; NONCE_BYTES]);
-    let refusal = Refusal::NoSecret { demands: NodeId(2), lacks: NodeId(1) };
+    let refusal = Refusal::NoSecret {
+        demands: NodeId(2),
+        lacks: NodeId(1),
+    };
     assert_eq!(with_secret.agree(&local_hello), Err(refusal.clone()));
     assert_eq!(local_hello.agree(&with_secret), Err(refusal));
-    let newer = Hello { offers: u32::MAX, demands: 1 << 20, ..peer_hello };
-    let refusal = Refusal::Feature { demands: NodeId(2), lacks: NodeId(1), features: 1 << 20 };
+    let newer = Hello {
+        offers: u32::MAX,
+        demands: 1 << 20,
+        ..peer_hello
+    };
+    let refusal = Refusal::Feature {
+        demands: NodeId(2),
+        lacks: NodeId(1),
+        features: 1 << 20,
+    };
     assert_eq!(newer.agree(&local_hello), Err(refusal.clone()));
     assert_eq!(local_hello.agree(&newer), Err(refusal));
-    let newer = Hello { demands: 0, ..newer };
-    assert!(!newer.agree(&local_hello).unwrap().proofs, "a feature that is only offered is not used");
-    assert!(with_secret.agree(&local_hello.with_proof([2; NONCE_BYTES])).unwrap().proofs);
+    let newer = Hello {
+        demands: 0,
+        ..newer
+    };
+    assert!(
+        !newer.agree(&local_hello).unwrap().proofs,
+        "a feature that is only offered is not used"
+    );
+    assert!(
+        with_secret
+            .agree(&local_hello.with_proof([2; NONCE_BYTES]))
+            .unwrap()
+            .proofs
+    );
 }
 
 #[test]
@@ -80,20 +112,29 @@ fn refusal_matches_golden_bytes() {
         b"\x06two processes call themselves node 1; stop one, or give it a number of its own; restart the other if it stays refused"
     );
     let bytes = FrameEncoder::new().encode_frame(Kind::Refusal, refusal.into());
-    assert_eq!(hex(&bytes[..32]), "714600020100000076000000000000000000000000000000ba23e4d61652849d");
+    assert_eq!(
+        hex(&bytes[..32]),
+        "714600020100000076000000000000000000000000000000ba23e4d61652849d"
+    );
 }
 
 #[test]
 fn hello_round_trips_and_skips_appended_fields() {
     assert_eq!(Hello::decode(&hello().encode()), Ok(hello()));
-    let with_port = Hello { port: 7000, ..hello() };
+    let with_port = Hello {
+        port: 7000,
+        ..hello()
+    };
     let mut bytes = with_port.encode();
     assert_eq!(bytes, [&hello().encode()[..], &[0x58, 0x1b]].concat());
     bytes.extend_from_slice(b"later");
     assert_eq!(Hello::decode(&bytes), Ok(with_port));
     let bytes = hello().encode();
     for len in 0..bytes.len() {
-        assert_eq!(Hello::decode(&bytes[..len]), Err(FrameError::Malformed { what: "hello" }));
+        assert_eq!(
+            Hello::decode(&bytes[..len]),
+            Err(FrameError::Malformed { what: "hello" })
+        );
     }
 }
 
@@ -102,28 +143,63 @@ fn longest_hello_and_refusal_fit_handshake_limit() {
     let name = "\u{1}".repeat(ClusterName::BYTES_MAX); // six bytes each once escaped
     let cluster = ClusterName::new(&name).unwrap();
     let engine = "e".repeat(ENGINE_BYTES_MAX);
-    let longest = Hello { cluster: cluster.clone(), engine, ..hello() };
+    let longest = Hello {
+        cluster: cluster.clone(),
+        engine,
+        ..hello()
+    };
     assert!(longest.encode().len() <= HANDSHAKE_BYTES_MAX);
     let (me, peer) = (NodeId(u64::MAX), NodeId(u64::MAX));
-    let refusal = Refusal::Cluster { me, ours: cluster.clone(), peer, theirs: cluster };
-    assert!(refusal.encode().len() <= HANDSHAKE_BYTES_MAX, "{}", refusal.encode().len());
+    let refusal = Refusal::Cluster {
+        me,
+        ours: cluster.clone(),
+        peer,
+        theirs: cluster,
+    };
+    assert!(
+        refusal.encode().len() <= HANDSHAKE_BYTES_MAX,
+        "{}",
+        refusal.encode().len()
+    );
 }
 
 #[test]
 fn negotiation_is_symmetric() {
-    let local_hello = Hello { versions: 1..=4, frame_bytes_max: 100, ..hello() };
-    let peer_hello =
-        Hello { versions: 2..=9, frame_bytes_max: 60, from: NodeId(2), to: NodeId(1), ..hello() };
-    let peer_hello = Hello { store: StoreId(2), ..peer_hello };
-    let agreement = Agreement { version: 4, frame_bytes_max: 60, proofs: false };
+    let local_hello = Hello {
+        versions: 1..=4,
+        frame_bytes_max: 100,
+        ..hello()
+    };
+    let peer_hello = Hello {
+        versions: 2..=9,
+        frame_bytes_max: 60,
+        from: NodeId(2),
+        to: NodeId(1),
+        ..hello()
+    };
+    let peer_hello = Hello {
+        store: StoreId(2),
+        ..peer_hello
+    };
+    let agreement = Agreement {
+        version: 4,
+        frame_bytes_max: 60,
+        proofs: false,
+    };
     assert_eq!(peer_hello.agree(&local_hello), Ok(agreement));
     assert_eq!(local_hello.agree(&peer_hello), Ok(agreement));
 }
 
 #[test]
 fn refusal_text_control_characters_are_removed() {
-    assert_eq!(decode_refusal(b"\x02no\r\n\x1b[31m\xff"), Ok((2, "no[31m\u{fffd}".to_owned())));
-    assert_eq!(decode_refusal(b""), Err(FrameError::Malformed { what: "refusal" }));
+    assert_eq!(
+        decode_refusal(b"\x02no\r\n\x1b[31m\xff"),
+        Ok((2, "no[31m\u{fffd}".to_owned()))
+    );
+    assert_eq!(
+        decode_refusal(b""),
+        Err(FrameError::Malformed { what: "refusal" })
+    );
 }
 
 proptest! {

@@ -31,13 +31,17 @@ fn reconnect_does_not_reset_budget() {
     assert!(old.deliver(&mut vec![Frame::default()]));
     let new = inbox.inbox_sender(peer, Purpose::Consensus, 1);
     let bulk = inbox.inbox_sender(peer, Purpose::Bulk, 1);
-    let (mut old_capacity, mut new_capacity) = (pin!(old.wait_for_capacity()), pin!(new.wait_for_capacity()));
+    let (mut old_capacity, mut new_capacity) =
+        (pin!(old.wait_for_capacity()), pin!(new.wait_for_capacity()));
     assert!(old_capacity.as_mut().poll(&mut cx).is_pending());
     assert!(
         new_capacity.as_mut().poll(&mut cx).is_pending(),
         "the old connection's frames still use the budget"
     );
-    assert!(pin!(bulk.wait_for_capacity()).poll(&mut cx).is_ready(), "each purpose has its own budget");
+    assert!(
+        pin!(bulk.wait_for_capacity()).poll(&mut cx).is_ready(),
+        "each purpose has its own budget"
+    );
     let mut items = VecDeque::new();
     inbox.take(&mut items, &cx);
     items.into_iter().for_each(|item| drop(item.release()));

@@ -12,10 +12,16 @@ fn new_incarnation_replaces_old_permanently() {
     let mut processes = PeerProcesses::new(OLD, DISK);
     assert!(processes.admit(OLD, DISK).is_some());
     let new = processes.admit(NEW, DISK).unwrap();
-    assert!(processes.admit(OLD, DISK).is_none(), "the new incarnation is connected");
+    assert!(
+        processes.admit(OLD, DISK).is_none(),
+        "the new incarnation is connected"
+    );
     new.record_frame();
     drop(new);
-    assert!(processes.admit(OLD, DISK).is_none(), "the new incarnation has sent a frame");
+    assert!(
+        processes.admit(OLD, DISK).is_none(),
+        "the new incarnation has sent a frame"
+    );
     assert!(processes.admit(NEW, DISK).is_some());
 }
 
@@ -42,7 +48,10 @@ fn second_running_process_is_refused() {
         assert!(processes.admit(process, DISK).is_some());
     }
     processes.admit(OLD, DISK).unwrap().record_frame();
-    assert!((0..9).all(|_| processes.admit(NEW, DISK).is_none() && processes.admit(OLD, DISK).is_some()));
+    assert!(
+        (0..9)
+            .all(|_| processes.admit(NEW, DISK).is_none() && processes.admit(OLD, DISK).is_some())
+    );
 }
 
 #[test]
@@ -52,26 +61,49 @@ fn other_store_does_not_replace_connected_process() {
     member.record_frame();
     assert!(processes.admit(NEW, OTHER_DISK).is_none());
     drop(member);
-    let other = processes.admit(NEW, OTHER_DISK).expect("the member's disk may have been replaced");
+    let other = processes
+        .admit(NEW, OTHER_DISK)
+        .expect("the member's disk may have been replaced");
     other.record_frame();
-    assert!(processes.admit(OLD, DISK).is_none(), "the other process is still connected");
+    assert!(
+        processes.admit(OLD, DISK).is_none(),
+        "the other process is still connected"
+    );
     drop(other);
-    assert!(processes.admit(OLD, DISK).is_some(), "the other process has disconnected");
+    assert!(
+        processes.admit(OLD, DISK).is_some(),
+        "the other process has disconnected"
+    );
 }
 
 #[test]
 fn recorded_store_replaces_other_store() {
     let mut processes = PeerProcesses::new(OLD, DISK);
-    let other = processes.admit(NEW, OTHER_DISK).expect("the member is not connected");
+    let other = processes
+        .admit(NEW, OTHER_DISK)
+        .expect("the member is not connected");
     other.record_frame();
-    assert!(processes.admit(OLD, DISK).is_none(), "no disk is recorded for this id yet");
+    assert!(
+        processes.admit(OLD, DISK).is_none(),
+        "no disk is recorded for this id yet"
+    );
     processes.set_store(Some(DISK));
-    let member = processes.admit(OLD, DISK).expect("the member's store is recorded");
-    assert!(processes.admit(NEW, OTHER_DISK).is_none(), "the member is connected");
+    let member = processes
+        .admit(OLD, DISK)
+        .expect("the member's store is recorded");
+    assert!(
+        processes.admit(NEW, OTHER_DISK).is_none(),
+        "the member is connected"
+    );
     // The member was added again with another disk, and the process on the old disk still runs.
     processes.set_store(Some(OTHER_DISK));
-    let successor = processes.admit(NEW, OTHER_DISK).expect("the new store is recorded");
-    assert!(processes.admit(OLD, DISK).is_none(), "the old store does not replace the recorded store");
+    let successor = processes
+        .admit(NEW, OTHER_DISK)
+        .expect("the new store is recorded");
+    assert!(
+        processes.admit(OLD, DISK).is_none(),
+        "the old store does not replace the recorded store"
+    );
     drop((other, member, successor));
 }
 

@@ -13,23 +13,37 @@ pub(crate) async fn resolve(
     others: impl Iterator<Item = &str>,
 ) -> io::Result<Vec<SocketAddr>> {
     let found = SystemResolver.resolve(&own_address.to_string()).await?;
-    let has_remote_peers =
-        others.filter_map(|other| other.parse().ok()).any(|other| is_remote(&other, own_address));
+    let has_remote_peers = others
+        .filter_map(|other| other.parse().ok())
+        .any(|other| is_remote(&other, own_address));
     Ok(reachable(own_address, found, has_remote_peers))
 }
 
 /// Returns the address to advertise to peers. `None` if peers could not use `own_address`: a wildcard, or a loopback address with remote peers.
-pub(crate) fn advertised<'a>(own_address: &str, mut others: impl Iterator<Item = &'a str>) -> Option<String> {
+pub(crate) fn advertised<'a>(
+    own_address: &str,
+    mut others: impl Iterator<Item = &'a str>,
+) -> Option<String> {
     let own_address = Address::to_dial(own_address).ok()?;
     let is_wildcard = own_address.ip().is_some_and(|ip| ip.is_unspecified());
-    let is_loopback = own_address.ip().map_or_else(|| is_local(own_address.host()), |ip| ip.is_loopback());
-    let is_remote = |other: &str| other.parse().is_ok_and(|other| is_remote(&other, &own_address));
+    let is_loopback = own_address
+        .ip()
+        .map_or_else(|| is_local(own_address.host()), |ip| ip.is_loopback());
+    let is_remote = |other: &str| {
+        other
+            .parse()
+            .is_ok_and(|other| is_remote(&other, &own_address))
+    };
     (!(is_wildcard || is_loopback && others.any(is_remote))).then(|| own_address.to_string())
 }
 
 /// Returns `found`, or the wildcard address if the name `own_address` resolves only to loopback although peers are remote. A machine's own name may
 /// resolve that way: Debian and its derivatives use `127.0.1.1`.
-fn reachable(own_address: &Address, found: Vec<SocketAddr>, has_remote_peers: bool) -> Vec<SocketAddr> {
+fn reachable(
+    own_address: &Address,
+    found: Vec<SocketAddr>,
+    has_remote_peers: bool,
+) -> Vec<SocketAddr> {
     let is_unreachable =
         has_remote_peers && !found.is_empty() && found.iter().all(|at| at.ip().is_loopback());
     if !is_unreachable {
@@ -83,9 +97,15 @@ mod tests {
     fn machine_local_address_is_not_advertised_to_remote_peers() {
         let advertised = |own_address, other| advertised(own_address, [other].into_iter());
         for own_address in ["node-1:7000", "10.0.0.1:7000", "[fd00::1]:7000"] {
-            assert_eq!(advertised(own_address, "node-2:7000").as_deref(), Some(own_address));
+            assert_eq!(
+                advertised(own_address, "node-2:7000").as_deref(),
+                Some(own_address)
+            );
         }
-        assert_eq!(advertised("tcp://node-1:7000/", "node-2:7000").as_deref(), Some("node-1:7000"));
+        assert_eq!(
+            advertised("tcp://node-1:7000/", "node-2:7000").as_deref(),
+            Some("node-1:7000")
+        );
         for own_address in ["localhost:7001", "127.0.0.1:7001", "[::1]:7001"] {
             assert_eq!(
                 advertised(own_address, "127.0.0.1:7002").as_deref(),
@@ -101,17 +121,38 @@ mod tests {
 
     #[test]
     fn name_resolving_to_loopback_listens_on_all_interfaces() {
-        assert_eq!(listen_addresses("node-1:7000", &["127.0.1.1:7000"], "node-2:7000"), ["0.0.0.0:7000"]);
         assert_eq!(
-            listen_addresses("node-1:7000", &["[::1]:7000", "127.0.1.1:7000"], "10.0.0.2:7000"),
+            listen_addresses("node-1:7000", &["127.0.1.1:7000"], "node-2:7000"),
             ["0.0.0.0:7000"]
         );
-        assert_eq!(listen_addresses("node-1:7000", &["[::1]:7000"], "node-2:7000"), ["[::]:7000"]);
+        assert_eq!(
+            listen_addresses(
+                "node-1:7000",
+                &["[::1]:7000", "127.0.1.1:7000"],
+                "10.0.0.2:7000"
+            ),
+            ["0.0.0.0:7000"]
+        );
+        assert_eq!(
+            listen_addresses("node-1:7000", &["[::1]:7000"], "node-2:7000"),
+            ["[::]:7000"]
+        );
         // All members on one machine, or on one network.
-        for other in ["127.0.0.1:7001", "localhost:7001", "node-1:7001", "[::1]:7001"] {
-            assert_eq!(listen_addresses("node-1:7000", &["127.0.1.1:7000"], other), ["127.0.1.1:7000"]);
+        for other in [
+            "127.0.0.1:7001",
+            "localhost:7001",
+            "node-1:7001",
+            "[::1]:7001",
+        ] {
+            assert_eq!(
+                listen_addresses("node-1:7000", &["127.0.1.1:7000"], other),
+                ["127.0.1.1:7000"]
+            );
         }
-        assert_eq!(listen_addresses("node-1:7000", &["10.0.0.1:7000"], "node-2:7000"), ["10.0.0.1:7000"]);
+        assert_eq!(
+            listen_addresses("node-1:7000", &["10.0.0.1:7000"], "node-2:7000"),
+            ["10.0.0.1:7000"]
+        );
         // An explicit loopback address is respected: there may be a proxy in between.
         assert_eq!(
             listen_addresses("127.0.0.1:7000", &["127.0.0.1:7000"], "node-2:7000"),

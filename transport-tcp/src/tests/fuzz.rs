@@ -37,9 +37,17 @@ impl Rng {
 
 fn corpus() -> Vec<(String, Vec<u8>)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus");
-    let mut files: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut files: Vec<_> = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
     files.sort();
-    let read = |path: &Path| (path.file_name().unwrap().to_string_lossy().into(), fs::read(path).unwrap());
+    let read = |path: &Path| {
+        (
+            path.file_name().unwrap().to_string_lossy().into(),
+            fs::read(path).unwrap(),
+        )
+    };
     files.iter().map(|path| read(path)).collect()
 }
 
@@ -70,7 +78,8 @@ fn mutate(bytes: &mut Vec<u8>, other: &[u8], rng: &mut Rng) {
 fn repair_checksums(bytes: &mut [u8]) {
     let mut rest = bytes;
     while rest.len() >= HEADER_BYTES && rest[..2] == MAGIC {
-        let number = |at: usize| u32::from_le_bytes([rest[at], rest[at + 1], rest[at + 2], rest[at + 3]]);
+        let number =
+            |at: usize| u32::from_le_bytes([rest[at], rest[at + 1], rest[at + 2], rest[at + 3]]);
         let payload = number(8) as usize + number(12) as usize;
         let end = HEADER_BYTES.saturating_add(payload).min(rest.len());
         let checksum = crc32c::crc32c(&rest[HEADER_BYTES..end]);
@@ -92,20 +101,26 @@ fn read(bytes: &[u8], read_bytes: usize) -> usize {
             decoder.capacity()
         );
         loop {
-            let Ok(next) = decoder.next() else { return frames };
+            let Ok(next) = decoder.next() else {
+                return frames;
+            };
             let Some((kind, frame)) = next else { break };
             assert!(frame.len() <= PAYLOAD_BYTES_MAX);
             frames += 1;
             match kind {
                 Kind::Hello => {
-                    let Ok(hello) = Hello::decode(&frame.head) else { return frames };
+                    let Ok(hello) = Hello::decode(&frame.head) else {
+                        return frames;
+                    };
                     assert_eq!(Hello::decode(&hello.encode()).as_ref(), Ok(&hello));
                     let _ = hello.agree(&hello);
                     decoder.agree(1, PAYLOAD_BYTES_MAX);
                 }
                 Kind::Refusal => {
                     let refusal = decode_refusal(&frame.head);
-                    assert!(refusal.is_err() || refusal.is_ok_and(|(_, text)| !text.contains('\n')));
+                    assert!(
+                        refusal.is_err() || refusal.is_ok_and(|(_, text)| !text.contains('\n'))
+                    );
                 }
                 _ => {}
             }
@@ -116,7 +131,10 @@ fn read(bytes: &[u8], read_bytes: usize) -> usize {
 
 #[test]
 fn fuzz_corpus_decodes_to_expected_frame_counts() {
-    let frames: Vec<_> = corpus().iter().map(|(name, bytes)| format!("{name} {}", read(bytes, 7))).collect();
+    let frames: Vec<_> = corpus()
+        .iter()
+        .map(|(name, bytes)| format!("{name} {}", read(bytes, 7)))
+        .collect();
     let expected = [
         "answered.bin 3",
         "bulk.bin 3",
@@ -135,7 +153,9 @@ fn fuzz_corpus_decodes_to_expected_frame_counts() {
 #[test]
 fn fuzz_mutated_corpus_never_panics() {
     let corpus = corpus();
-    let seconds = std::env::var("QUORATE_FUZZ_SECONDS").ok().and_then(|seconds| seconds.parse().ok());
+    let seconds = std::env::var("QUORATE_FUZZ_SECONDS")
+        .ok()
+        .and_then(|seconds| seconds.parse().ok());
     let (begin, long) = (Instant::now(), seconds.map(Duration::from_secs));
     let (mut runs, mut frames, mut rng) = (0_u64, 0_u64, Rng(Prng(0)));
     while long.map_or(runs < SHORT_RUNS, |long| begin.elapsed() < long) {
@@ -158,6 +178,12 @@ fn fuzz_mutated_corpus_never_panics() {
         }
         runs += 1;
     }
-    println!("{runs} runs, {frames} frames read, {} s", begin.elapsed().as_secs());
-    assert!(frames > runs / 4, "too few mutated inputs get past the first checks");
+    println!(
+        "{runs} runs, {frames} frames read, {} s",
+        begin.elapsed().as_secs()
+    );
+    assert!(
+        frames > runs / 4,
+        "too few mutated inputs get past the first checks"
+    );
 }

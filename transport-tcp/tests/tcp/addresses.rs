@@ -34,13 +34,20 @@ async fn ipv6_peers_connect() {
 #[tokio::test]
 async fn wildcard_listener_is_reached_at_specific_address() {
     crate::captured_log::start();
-    let (a, b) = (Tcp::listen("0.0.0.0:0").await.unwrap(), Tcp::listen("0.0.0.0:0").await.unwrap());
+    let (a, b) = (
+        Tcp::listen("0.0.0.0:0").await.unwrap(),
+        Tcp::listen("0.0.0.0:0").await.unwrap(),
+    );
     let at = |bound: SocketAddr| SocketAddr::from(([127, 0, 0, 1], bound.port()));
     let peers = [(1, at(a.local_addr())), (2, at(b.local_addr()))];
     let mut a = Member::start(a, &identity(1), &peers, config());
     let mut b = Member::start(b, &identity(2), &peers, config());
     a.exchange_frames(&mut b).await;
-    assert_eq!(*a.tcp.peers()[0].address, *peers[1].1.to_string(), "the status shows the dialled address");
+    assert_eq!(
+        *a.tcp.peers()[0].address,
+        *peers[1].1.to_string(),
+        "the status shows the dialled address"
+    );
 }
 
 const NAME: &str = "node-2.orchard:7000";
@@ -51,7 +58,10 @@ struct MockResolver(Arc<Mutex<HashMap<String, Vec<SocketAddr>>>>);
 
 impl MockResolver {
     fn set(&self, name: &str, addresses: &[SocketAddr]) {
-        self.0.lock().unwrap().insert(name.to_owned(), addresses.to_vec());
+        self.0
+            .lock()
+            .unwrap()
+            .insert(name.to_owned(), addresses.to_vec());
     }
 }
 
@@ -68,7 +78,10 @@ impl Resolver for MockResolver {
 async fn unknown_host_name_is_logged_once() {
     const NAME: &str = "node-3.orchard:7000";
     let config = config().idle_timeout(Duration::from_millis(100));
-    let tcp = listen().await.with_peers(1, [(2, NAME)]).with_config(config);
+    let tcp = listen()
+        .await
+        .with_peers(1, [(2, NAME)])
+        .with_config(config);
     let mut a = Member::attach(tcp.with_resolver(MockResolver::default()), &identity(1));
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     let lines = || lines_with(&["peer is unreachable", NAME]);
@@ -77,7 +90,11 @@ async fn unknown_host_name_is_logged_once() {
     assert_eq!(lines(), 1);
     let shown = a.tcp.peers().remove(0).refusal.unwrap();
     assert_eq!(shown.kind, PeerRefusalKind::OutOfReach);
-    assert!(shown.reason.contains(NAME) && shown.reason.contains("not found"), "{}", shown.reason);
+    assert!(
+        shown.reason.contains(NAME) && shown.reason.contains("not found"),
+        "{}",
+        shown.reason
+    );
 }
 
 #[tokio::test]
@@ -85,7 +102,10 @@ async fn name_is_resolved_for_every_connection() {
     let names = MockResolver::default();
     let a = listen().await;
     let a_at = a.local_addr();
-    let tcp = a.with_peers(1, [(2, NAME)]).with_config(config()).with_resolver(names.clone());
+    let tcp = a
+        .with_peers(1, [(2, NAME)])
+        .with_config(config())
+        .with_resolver(names.clone());
     let mut a = Member::attach(tcp, &identity(1));
     a.until(&TransportEvent::Unreachable(NodeId(2))).await; // the name does not resolve yet
     let (_reserved_port, dead_address) = crate::member::dead_address();
@@ -112,7 +132,10 @@ async fn unresponsive_address_does_not_hide_next_address() {
     names.set(NAME, &[unresponsive.local_addr().unwrap(), b.local_addr()]);
     let config = config().connect_timeout(Duration::from_millis(400));
     let _b = Member::start(b, &identity(2), &[(1, a.local_addr())], config.clone());
-    let tcp = a.with_peers(1, [(2, NAME)]).with_config(config).with_resolver(names);
+    let tcp = a
+        .with_peers(1, [(2, NAME)])
+        .with_config(config)
+        .with_resolver(names);
     let mut a = Member::attach(tcp, &identity(1));
     a.until(&TransportEvent::Connected(NodeId(2))).await;
 }
@@ -124,9 +147,17 @@ async fn refusal_is_reported_although_next_address_is_dead() {
     let names = MockResolver::default();
     names.set(NAME, &[c.local_addr(), dead_address]);
     let _c = Member::start(c, &identity(3), &[], config());
-    let tcp = a.with_peers(1, [(2, NAME)]).with_config(config()).with_resolver(names);
+    let tcp = a
+        .with_peers(1, [(2, NAME)])
+        .with_config(config())
+        .with_resolver(names);
     let mut a = Member::attach(tcp, &identity(1));
-    assert!(a.refusal().await.1.contains("looked for node 2 where node 3 answers"));
+    assert!(
+        a.refusal()
+            .await
+            .1
+            .contains("looked for node 2 where node 3 answers")
+    );
 }
 
 /// The connect timeout is 1 hour, so the test fails if the unresponsive address gets an equal share of that time.
@@ -138,7 +169,10 @@ async fn unresponsive_address_delays_reconnect_only_briefly() {
     let names = MockResolver::default();
     names.set(NAME, &[unresponsive.local_addr().unwrap(), at_b]);
     let config = config().connect_timeout(Duration::from_secs(3600));
-    let tcp = a.with_peers(1, [(2, NAME)]).with_config(config.clone()).with_resolver(names);
+    let tcp = a
+        .with_peers(1, [(2, NAME)])
+        .with_config(config.clone())
+        .with_resolver(names);
     let mut a = Member::attach(tcp, &identity(1));
     let mut b = Member::start(b, &identity(2), &[(1, at_a)], config.clone());
     a.until(&TransportEvent::Connected(NodeId(2))).await;
@@ -146,7 +180,12 @@ async fn unresponsive_address_delays_reconnect_only_briefly() {
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     // While the peer is down, its own address refuses at once, and the other address does not respond.
     sleep(Duration::from_millis(300)).await;
-    b = Member::start(Tcp::listen(&at_b.to_string()).await.unwrap(), &identity(2), &[(1, at_a)], config);
+    b = Member::start(
+        Tcp::listen(&at_b.to_string()).await.unwrap(),
+        &identity(2),
+        &[(1, at_a)],
+        config,
+    );
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     drop(b);
 }

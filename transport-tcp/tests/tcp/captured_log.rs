@@ -21,12 +21,20 @@ impl Write for LogWriter {
 
 /// Installs the capturing subscriber, once per process.
 pub(crate) fn start() {
-    START.call_once(|| tracing_subscriber::fmt().with_ansi(false).with_writer(|| LogWriter).init());
+    START.call_once(|| {
+        tracing_subscriber::fmt()
+            .with_ansi(false)
+            .with_writer(|| LogWriter)
+            .init()
+    });
 }
 
 /// Returns the number of log lines that contain all of `texts`.
 pub(crate) fn lines_with(texts: &[&str]) -> usize {
-    assert!(START.is_completed(), "the test must call `captured_log::start` first");
+    assert!(
+        START.is_completed(),
+        "the test must call `captured_log::start` first"
+    );
     let written = WRITTEN.lock().unwrap();
     String::from_utf8_lossy(&written)
         .lines()

@@ -8,7 +8,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_api::{ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
+use consensus_api::{
+    ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
+};
 use quorate_transport_tcp::{Listener, Secret, Tcp, Tls};
 use rcgen::ExtendedKeyUsagePurpose;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -32,7 +34,10 @@ const NOT_ACCEPTED: &str = "the certificate of node 2 is not accepted by node 1"
 impl Authority {
     /// Issues a certificate for server and client authentication. Returns the certificate and its key.
     fn issue_to(&self, name: &str) -> [Vec<u8>; 2] {
-        let uses = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+        let uses = vec![
+            ExtendedKeyUsagePurpose::ServerAuth,
+            ExtendedKeyUsagePurpose::ClientAuth,
+        ];
         self.issue_with(&[name], |params| params.extended_key_usages = uses)
     }
 
@@ -56,7 +61,10 @@ async fn pair(tls: [Option<Tls>; 2]) -> [Member; 2] {
 }
 
 fn member(listener: Listener, node: u64, peers: &[(u64, SocketAddr)], tls: &Tls) -> Member {
-    let tcp = listener.with_peers(node, peers).with_config(config()).with_tls(tls);
+    let tcp = listener
+        .with_peers(node, peers)
+        .with_config(config())
+        .with_tls(tls);
     Member::attach(tcp, &identity(node))
 }
 
@@ -64,11 +72,20 @@ fn member(listener: Listener, node: u64, peers: &[(u64, SocketAddr)], tls: &Tls)
 async fn assert_reports(member: &mut Member, text: &str, kind: Option<PeerRefusalKind>) {
     let mut reports = Vec::new();
     while !reports.iter().any(|reason: &String| reason.contains(text)) {
-        assert!(reports.len() < 4, "no refusal contains {text:?}: {reports:?}");
+        assert!(
+            reports.len() < 4,
+            "no refusal contains {text:?}: {reports:?}"
+        );
         reports.push(member.refusal().await.1);
     }
     if let Some(kind) = kind {
-        assert_eq!(member.tcp.peers()[0].refusal.as_ref().map(|refusal| refusal.kind), Some(kind));
+        assert_eq!(
+            member.tcp.peers()[0]
+                .refusal
+                .as_ref()
+                .map(|refusal| refusal.kind),
+            Some(kind)
+        );
     }
 }
 
@@ -77,7 +94,10 @@ async fn nothing_arrives(members: [Member; 2]) {
         let peer = member.tcp.peers()[0].peer;
         let _sent = member.tcp.send(peer, Lane::Data, frame(b"not for you"));
         for event in member.events_within(QUIET_PERIOD).await {
-            let expected = matches!(event, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
+            let expected = matches!(
+                event,
+                TransportEvent::Unreachable(_) | TransportEvent::Refused { .. }
+            );
             assert!(expected, "unexpected event {event:?}");
         }
     }
@@ -90,7 +110,10 @@ async fn valid_certificates_connect() {
     a.exchange_frames(&mut b).await;
     // Head and body each exceed a TLS record, the socket buffer and the control queue.
     let part = |seed| crate::member::bytes(5 << 20, seed);
-    let large = consensus_api::Frame { head: part(1), body: part(2) };
+    let large = consensus_api::Frame {
+        head: part(1),
+        body: part(2),
+    };
     for lane in [Lane::Control, Lane::Data, Lane::Bulk] {
         a.send(2, lane, &large);
         assert_eq!(b.frame().await, (NodeId(1), large.clone()));
@@ -101,7 +124,10 @@ async fn valid_certificates_connect() {
 async fn secret_with_tls_connects() {
     let authority = Authority::default();
     let secret = Secret::new("the very same secret").unwrap();
-    let configure = |tcp: Tcp, node| tcp.with_tls(&authority.tls(&name(node))).with_secret(secret.clone());
+    let configure = |tcp: Tcp, node| {
+        tcp.with_tls(&authority.tls(&name(node)))
+            .with_secret(secret.clone())
+    };
     let [mut a, mut b] = Member::pair_with(configure).await;
     a.exchange_frames(&mut b).await;
 }
@@ -121,7 +147,12 @@ async fn server_certificate_of_other_node_is_refused() {
     // Node 1 dials node 2, but the process at that address presents the certificate of node 3.
     let (a, b) = (listen().await, listen().await);
     let peers = [(1, a.local_addr()), (3, b.local_addr())];
-    let mut a = member(a, 1, &[peers[0], (2, b.local_addr())], &authority.tls(&name(1)));
+    let mut a = member(
+        a,
+        1,
+        &[peers[0], (2, b.local_addr())],
+        &authority.tls(&name(1)),
+    );
     let mut b = member(b, 3, &peers, &authority.tls(&name(3)));
     assert_reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
     // In the other direction, node 3 is refused as an unknown peer.
@@ -139,18 +170,29 @@ async fn response_to_client(
     let chain = vec![CertificateDer::from_pem_slice(&certificate).unwrap()];
     let key = PrivateKeyDer::from_pem_slice(&key).unwrap();
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_slice(&authority.pem()).unwrap()).unwrap();
+    roots
+        .add(CertificateDer::from_pem_slice(&authority.pem()).unwrap())
+        .unwrap();
     let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_protocol_versions(&[&TLS13])
         .unwrap()
         .with_root_certificates(roots)
         .with_client_auth_cert(chain, key)
         .unwrap();
-    config.alpn_protocols = application.iter().map(|application| application.to_vec()).collect();
+    config.alpn_protocols = application
+        .iter()
+        .map(|application| application.to_vec())
+        .collect();
     let stream = TcpStream::connect(a.tcp.local_addr()).await.unwrap();
     let to = ServerName::try_from(self::name(1)).unwrap();
-    let mut caller = TlsConnector::from(Arc::new(config)).connect(to, stream).await.unwrap();
-    caller.write_all(&RawFrame::hello(&hello([1, 1], &identity(2), 1)).bytes()).await.unwrap();
+    let mut caller = TlsConnector::from(Arc::new(config))
+        .connect(to, stream)
+        .await
+        .unwrap();
+    caller
+        .write_all(&RawFrame::hello(&hello([1, 1], &identity(2), 1)).bytes())
+        .await
+        .unwrap();
     let mut response = Vec::new();
     let _end = caller.read_to_end(&mut response).await;
     response
@@ -162,9 +204,19 @@ async fn client_certificate_of_other_node_is_refused() {
     let authority = Authority::default();
     // The real node 2 is not started, because its connection would clear the refusal from the status.
     let (_reserved_port, dead_address) = crate::member::dead_address();
-    let mut a = member(listen().await, 1, &[(2, dead_address)], &authority.tls(&name(1)));
+    let mut a = member(
+        listen().await,
+        1,
+        &[(2, dead_address)],
+        &authority.tls(&name(1)),
+    );
     let response = response_to_client(&authority, &name(3), Some(b"quorate"), &a).await;
-    assert_eq!((response[3], response[32]), (REFUSAL, 10), "{}", String::from_utf8_lossy(&response));
+    assert_eq!(
+        (response[3], response[32]),
+        (REFUSAL, 10),
+        "{}",
+        String::from_utf8_lossy(&response)
+    );
     assert_reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
 }
 
@@ -176,8 +228,18 @@ async fn client_without_alpn_is_refused() {
     let (_reserved_port, dead_address) = crate::member::dead_address();
     let mut a = member(a, 1, &[(2, dead_address)], &authority.tls(&name(1)));
     let response = response_to_client(&authority, &name(2), None, &a).await;
-    assert_eq!((response[3], response[32]), (REFUSAL, 11), "{}", String::from_utf8_lossy(&response));
-    assert_reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
+    assert_eq!(
+        (response[3], response[32]),
+        (REFUSAL, 11),
+        "{}",
+        String::from_utf8_lossy(&response)
+    );
+    assert_reports(
+        &mut a,
+        "its ALPN is not quorate",
+        Some(PeerRefusalKind::Encryption),
+    )
+    .await;
 }
 
 /// The accepting side, such as a TLS-terminating proxy in front of the member, selects no ALPN protocol.
@@ -203,7 +265,12 @@ async fn server_without_alpn_is_refused() {
         }
     });
     let mut a = member(listen().await, 1, &[(2, at)], &authority.tls(&name(1)));
-    assert_reports(&mut a, "its ALPN is not quorate", Some(PeerRefusalKind::Encryption)).await;
+    assert_reports(
+        &mut a,
+        "its ALPN is not quorate",
+        Some(PeerRefusalKind::Encryption),
+    )
+    .await;
     accept_task.abort();
 }
 
@@ -211,7 +278,12 @@ async fn server_without_alpn_is_refused() {
 async fn member_without_tls_is_refused() {
     let authority = Authority::default();
     let [mut a, mut b] = pair([Some(authority.tls(&name(1))), None]).await;
-    assert_reports(&mut a, "node 1 demands TLS, and node 2 called without", None).await;
+    assert_reports(
+        &mut a,
+        "node 1 demands TLS, and node 2 called without",
+        None,
+    )
+    .await;
     let text = "node 1 demands TLS, and node 2 called without; use TLS on all nodes or on none";
     assert_reports(&mut b, text, Some(PeerRefusalKind::Encryption)).await;
     nothing_arrives([a, b]).await;
@@ -221,11 +293,16 @@ async fn member_without_tls_is_refused() {
 async fn plaintext_client_is_refused_with_reason() {
     let authority = Authority::default();
     let [a, _b] = pair([1, 2].map(|node| Some(authority.tls(&name(node))))).await;
-    let mut caller = RawPeer::dial_with_hello(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
+    let mut caller =
+        RawPeer::dial_with_hello(a.tcp.local_addr(), &hello([1, 1], &identity(2), 1)).await;
     let refusal = caller.read_frame().await.unwrap();
     assert_eq!((refusal.kind, refusal.head[0]), (REFUSAL, 11));
     caller.wait_closed().await;
-    for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0xa5; 3_000], &[0x16, 3, 1, 0xff, 0xff, 1]] {
+    for garbage in [
+        &b"GET / HTTP/1.1\r\n\r\n"[..],
+        &[0xa5; 3_000],
+        &[0x16, 3, 1, 0xff, 0xff, 1],
+    ] {
         let mut caller = RawPeer::dial(a.tcp.local_addr()).await;
         caller.write(garbage).await;
         let mut rest = Vec::new();
@@ -245,7 +322,10 @@ async fn replaced_certificates_apply_to_new_connections() {
     };
     // The certificate of another node is rejected, and nothing changes.
     let refused = replace(&certificates[0], 2).unwrap_err().to_string();
-    assert!(refused.contains("is not for node-1.orchard.quorate"), "{refused}");
+    assert!(
+        refused.contains("is not for node-1.orchard.quorate"),
+        "{refused}"
+    );
     replace(&certificates[0], 1).unwrap();
     replace(&certificates[1], 2).unwrap();
     a.exchange_frames(&mut b).await; // on the existing connections
@@ -256,7 +336,12 @@ async fn replaced_certificates_apply_to_new_connections() {
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     let listener = crate::reconnects::listen_again(b_at).await;
     let mut late = member(listener, 2, &peers, &old.tls(&name(2)));
-    assert_reports(&mut late, "the certificate of node 1 is not accepted by node 2", None).await;
+    assert_reports(
+        &mut late,
+        "the certificate of node 1 is not accepted by node 2",
+        None,
+    )
+    .await;
     drop(late);
     let listener = crate::reconnects::listen_again(b_at).await;
     let mut b = member(listener, 2, &peers, &certificates[1]);
@@ -272,24 +357,46 @@ async fn invalid_tls_settings_fail_at_start() {
     let assert_contains =
         |problem: String, text: &str| assert!(problem.contains(text), "{problem:?} lacks {text:?}");
     let parse = |certificate: &[u8], key: &[u8], authority: &[u8]| {
-        Tls::from_pem(certificate, key, authority).unwrap_err().to_string()
+        Tls::from_pem(certificate, key, authority)
+            .unwrap_err()
+            .to_string()
     };
-    assert_contains(parse(b"", &key, &pem), "the node's certificate cannot be read as PEM");
-    assert_contains(parse(&certificate, &certificate, &pem), "the node's private key cannot be read as PEM");
-    assert_contains(parse(&certificate, &key, &key), "the authority's certificate cannot be read as PEM");
+    assert_contains(
+        parse(b"", &key, &pem),
+        "the node's certificate cannot be read as PEM",
+    );
+    assert_contains(
+        parse(&certificate, &certificate, &pem),
+        "the node's private key cannot be read as PEM",
+    );
+    assert_contains(
+        parse(&certificate, &key, &key),
+        "the authority's certificate cannot be read as PEM",
+    );
     assert_contains(
         parse(&certificate, &authority.issue_to("x.y")[1], &pem),
         "certificate and private key do not fit",
     );
     assert_contains(
-        Tls::from_files("/nowhere", "/nowhere", "/nowhere").unwrap_err().to_string(),
+        Tls::from_files("/nowhere", "/nowhere", "/nowhere")
+            .unwrap_err()
+            .to_string(),
         "cannot read /nowhere",
     );
-    let mut wrong = listen().await.with_peers(1, [(1, "")]).with_tls(&authority.tls(&name(2)));
+    let mut wrong = listen()
+        .await
+        .with_peers(1, [(1, "")])
+        .with_tls(&authority.tls(&name(2)));
     let problem = wrong.attach(&identity(1)).unwrap_err().to_string();
     assert_contains(problem, "is not for node-1.orchard.quorate");
-    let spaced = Identity { cluster: ClusterName::new("old orchard").unwrap(), ..identity(1) };
-    let mut unnamed = listen().await.with_peers(1, [(1, "")]).with_tls(&authority.tls(&name(1)));
+    let spaced = Identity {
+        cluster: ClusterName::new("old orchard").unwrap(),
+        ..identity(1)
+    };
+    let mut unnamed = listen()
+        .await
+        .with_peers(1, [(1, "")])
+        .with_tls(&authority.tls(&name(1)));
     let problem = unnamed.attach(&spaced).unwrap_err().to_string();
     assert_contains(
         problem,
@@ -300,18 +407,29 @@ async fn invalid_tls_settings_fail_at_start() {
 #[tokio::test]
 async fn tls_on_in_memory_streams_checks_node_or_host_of_url() {
     let authority = Authority::default();
-    assert_frames_arrive(&mut pair_in_memory(|tcp, node| tcp.with_tls(&authority.tls(&name(node))))).await;
+    assert_frames_arrive(&mut pair_in_memory(|tcp, node| {
+        tcp.with_tls(&authority.tls(&name(node)))
+    }))
+    .await;
     let naming = |hosts: [&str; 2]| {
-        pair_in_memory(|tcp, node| tcp.with_tls(&authority.tls(hosts[node as usize - 1]).naming_hosts()))
+        pair_in_memory(|tcp, node| {
+            tcp.with_tls(&authority.tls(hosts[node as usize - 1]).naming_hosts())
+        })
     };
     assert_frames_arrive(&mut naming(["one.example", "two.example"])).await;
-    assert_reports(&mut naming(["one.example", "other.example"])[0], NOT_ACCEPTED, None).await;
+    assert_reports(
+        &mut naming(["one.example", "other.example"])[0],
+        NOT_ACCEPTED,
+        None,
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn plaintext_peer_on_in_memory_stream_is_refused_with_reason() {
     let tls = Authority::default().tls(&name(1));
-    let [_one, mut two] = pair_in_memory(|tcp, node| if node == 1 { tcp.with_tls(&tls) } else { tcp });
+    let [_one, mut two] =
+        pair_in_memory(|tcp, node| if node == 1 { tcp.with_tls(&tls) } else { tcp });
     assert_reports(&mut two, "node 1 demands TLS", None).await;
 }
 
@@ -319,7 +437,13 @@ async fn plaintext_peer_on_in_memory_stream_is_refused_with_reason() {
 #[tokio::test]
 async fn tls_with_secret_on_unix_sockets_carries_frames() {
     let (authority, directory) = (Authority::default(), tempfile::tempdir().unwrap());
-    let secure =
-        |tcp: Tcp, node| tcp.with_tls(&authority.tls(&name(node))).with_secret(Secret::new([1; 32]).unwrap());
-    assert_frames_arrive(&mut crate::streams::pair_on_unix_sockets(directory.path(), secure)).await;
+    let secure = |tcp: Tcp, node| {
+        tcp.with_tls(&authority.tls(&name(node)))
+            .with_secret(Secret::new([1; 32]).unwrap())
+    };
+    assert_frames_arrive(&mut crate::streams::pair_on_unix_sockets(
+        directory.path(),
+        secure,
+    ))
+    .await;
 }

@@ -9,15 +9,32 @@ use crate::raw_peer::RawPeer;
 async fn clone_of_a_running_member_is_refused_with_both_addresses() {
     let (mut a, mut original) = Member::connected_pair(config()).await;
     a.exchange_frames(&mut original).await;
-    let mut clone = Member::start(listen().await, &identity(2), &[(1, a.tcp.local_addr())], config());
+    let mut clone = Member::start(
+        listen().await,
+        &identity(2),
+        &[(1, a.tcp.local_addr())],
+        config(),
+    );
     let (at_original, at_clone) = (original.tcp.local_addr(), clone.tcp.local_addr());
     for reason in [a.refusal().await.1, clone.refusal().await.1] {
-        assert!(reason.contains(&format!("the member runs at {at_original}")), "{reason}");
-        assert!(reason.contains(&format!("stop the process at {at_clone}")), "{reason}");
+        assert!(
+            reason.contains(&format!("the member runs at {at_original}")),
+            "{reason}"
+        );
+        assert!(
+            reason.contains(&format!("stop the process at {at_clone}")),
+            "{reason}"
+        );
     }
-    assert_eq!(clone.tcp.peers()[0].refusal.as_ref().unwrap().kind, PeerRefusalKind::SameNode);
+    assert_eq!(
+        clone.tcp.peers()[0].refusal.as_ref().unwrap().kind,
+        PeerRefusalKind::SameNode
+    );
     a.exchange_frames(&mut original).await;
-    assert_eq!([&a, &original].map(|member| member.tcp.peers()[0].refusal.clone()), [None, None]);
+    assert_eq!(
+        [&a, &original].map(|member| member.tcp.peers()[0].refusal.clone()),
+        [None, None]
+    );
 }
 
 /// The member's machine has lost power, so its connections stay open.
@@ -39,13 +56,25 @@ async fn original_responding_at_its_address_replaces_clone() {
     let mut original = Member::start(listen().await, &identity(2), &[(1, at_a)], config());
     original.until(&TransportEvent::Connected(NodeId(1))).await;
     let mut clone = Member::start(listen().await, &identity(2), &[(1, at_a)], config());
-    let (at_original, at_clone) = (original.tcp.local_addr().to_string(), clone.tcp.local_addr().to_string());
+    let (at_original, at_clone) = (
+        original.tcp.local_addr().to_string(),
+        clone.tcp.local_addr().to_string(),
+    );
     let (_, reason) = original.refusal().await;
-    assert!(reason.contains(&at_original) && reason.contains(&at_clone), "{reason}");
+    assert!(
+        reason.contains(&at_original) && reason.contains(&at_clone),
+        "{reason}"
+    );
 
     a.tcp.set_address(NodeId(2), &at_original);
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     original.until(&TransportEvent::Connected(NodeId(1))).await;
-    assert!(clone.refusal().await.1.contains(&format!("stop the process at {at_clone}")));
+    assert!(
+        clone
+            .refusal()
+            .await
+            .1
+            .contains(&format!("stop the process at {at_clone}"))
+    );
     a.exchange_frames(&mut original).await;
 }

@@ -20,7 +20,10 @@ async fn frames_arrive_intact_and_in_order() {
         (10 << 20, 7),
     ];
     let frames: Vec<Frame> = (sizes.iter().enumerate())
-        .map(|(seed, (head, body))| Frame { head: bytes(*head, seed), body: bytes(*body, seed + 1) })
+        .map(|(seed, (head, body))| Frame {
+            head: bytes(*head, seed),
+            body: bytes(*body, seed + 1),
+        })
         .collect();
     for lane in [Lane::Control, Lane::Data, Lane::Bulk] {
         for frame in &frames {
@@ -62,7 +65,10 @@ async fn control_overtakes_queued_data() {
 #[tokio::test]
 async fn control_overtakes_data_under_backpressure() {
     let (mut a, mut b) = Member::connected_pair(config().inbox_bytes_max(1)).await;
-    let data = Frame { head: Bytes::new(), body: bytes(256 << 10, 0) };
+    let data = Frame {
+        head: Bytes::new(),
+        body: bytes(256 << 10, 0),
+    };
     let mut sent = 0;
     while a.tcp.send(NodeId(2), Lane::Data, data.clone()).is_ok() {
         sent += 1;
@@ -75,13 +81,19 @@ async fn control_overtakes_data_under_backpressure() {
         before += 1;
     }
     println!("{before} of {sent} data frames were on their way already");
-    assert!(before < sent / 2, "{before} of {sent} data frames came before the control frame");
+    assert!(
+        before < sent / 2,
+        "{before} of {sent} data frames came before the control frame"
+    );
 }
 
 #[tokio::test]
 async fn bulk_lane_does_not_delay_data_lane() {
     let (mut a, mut b) = Member::connected_pair(config().inbox_bytes_max(1)).await;
-    let chunk = Frame { head: Bytes::new(), body: bytes(1 << 20, 0) };
+    let chunk = Frame {
+        head: Bytes::new(),
+        body: bytes(1 << 20, 0),
+    };
     for _ in 0..60 {
         a.send(2, Lane::Bulk, &chunk);
     }
@@ -91,7 +103,10 @@ async fn bulk_lane_does_not_delay_data_lane() {
     while b.frame().await.1 == chunk {
         chunks += 1;
     }
-    assert!(chunks < 60, "the entry must arrive before the last snapshot chunk");
+    assert!(
+        chunks < 60,
+        "the entry must arrive before the last snapshot chunk"
+    );
     while chunks < 60 {
         assert_eq!(b.frame().await.1, chunk);
         chunks += 1;
@@ -101,9 +116,15 @@ async fn bulk_lane_does_not_delay_data_lane() {
 /// Uses several threads and small queues, so that a lost wake-up would hang the test.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn concurrent_traffic_in_both_directions_keeps_order() {
-    let small = config().data_queue_bytes_max(8_000).bulk_queue_bytes_max(8_000).inbox_bytes_max(2_000);
+    let small = config()
+        .data_queue_bytes_max(8_000)
+        .bulk_queue_bytes_max(8_000)
+        .inbox_bytes_max(2_000);
     let (a, b) = Member::connected_pair(small).await;
-    let (a, b) = (tokio::spawn(exchange_frames(a, 2)), tokio::spawn(exchange_frames(b, 1)));
+    let (a, b) = (
+        tokio::spawn(exchange_frames(a, 2)),
+        tokio::spawn(exchange_frames(b, 1)),
+    );
     tokio::try_join!(a, b).unwrap();
 }
 
@@ -114,14 +135,20 @@ async fn exchange_frames(mut member: Member, other: u64) -> Member {
     let mut due = [0, 1];
     while sent < COUNT || received < COUNT {
         let lane = [Lane::Data, Lane::Bulk][(sent % 2) as usize];
-        let numbered = Frame { head: bytes((sent % 90) as usize, 0), body: frame(&sent.to_le_bytes()).head };
+        let numbered = Frame {
+            head: bytes((sent % 90) as usize, 0),
+            body: frame(&sent.to_le_bytes()).head,
+        };
         if sent < COUNT && member.tcp.send(NodeId(other), lane, numbered).is_ok() {
             sent += 1;
         } else if received < COUNT {
             let (_, frame) = member.frame().await;
             let number = u32::from_le_bytes(frame.body[..].try_into().unwrap());
             let due = &mut due[(number % 2) as usize];
-            assert_eq!((number, frame.head), (*due, bytes((number % 90) as usize, 0)));
+            assert_eq!(
+                (number, frame.head),
+                (*due, bytes((number % 90) as usize, 0))
+            );
             *due += 2;
             received += 1;
         } else {

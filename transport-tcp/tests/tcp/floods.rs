@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use consensus_api::{ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent};
+use consensus_api::{
+    ClusterName, Identity, Lane, NodeId, PeerRefusalKind, Transport, TransportEvent,
+};
 use quorate_transport_tcp::TcpConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpSocket;
@@ -23,43 +25,83 @@ async fn repeated_refusal_by_peer_is_reported_once() {
         let mut raw_peer = RawPeer { stream };
         assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
         let refusal = [&[2], text.as_bytes()].concat();
-        raw_peer.write(&RawFrame { kind: REFUSAL, ..RawFrame::hello(&refusal) }.bytes()).await;
+        raw_peer
+            .write(
+                &RawFrame {
+                    kind: REFUSAL,
+                    ..RawFrame::hello(&refusal)
+                }
+                .bytes(),
+            )
+            .await;
         raw_peer.wait_closed().await;
     }
     let reports = a.events_within(Duration::from_millis(100)).await;
-    let refusals = reports.iter().filter(|event| matches!(event, TransportEvent::Refused { .. }));
+    let refusals = reports
+        .iter()
+        .filter(|event| matches!(event, TransportEvent::Refused { .. }));
     assert_eq!(refusals.count(), 1, "{reports:?}");
     let shown = a.tcp.peers()[0].refusal.clone().unwrap();
-    assert_eq!((shown.kind, &*shown.reason), (PeerRefusalKind::Cluster, text));
+    assert_eq!(
+        (shown.kind, &*shown.reason),
+        (PeerRefusalKind::Cluster, text)
+    );
 }
 
 #[tokio::test]
 async fn refusal_by_peer_that_no_longer_listens_leaves_the_status() {
     let (mut a, b) = Member::dialling(config()).await;
-    let mut raw_peer = RawPeer { stream: b.accept().await.unwrap().0 };
+    let mut raw_peer = RawPeer {
+        stream: b.accept().await.unwrap().0,
+    };
     assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
-    raw_peer.write(&RawFrame { kind: REFUSAL, ..RawFrame::hello(b"\x02another cluster") }.bytes()).await;
+    raw_peer
+        .write(
+            &RawFrame {
+                kind: REFUSAL,
+                ..RawFrame::hello(b"\x02another cluster")
+            }
+            .bytes(),
+        )
+        .await;
     a.refusal().await;
-    let is_shown = || a.tcp.peers()[0].refusal.as_ref().is_some_and(|it| it.kind == PeerRefusalKind::Cluster);
+    let is_shown = || {
+        a.tcp.peers()[0]
+            .refusal
+            .as_ref()
+            .is_some_and(|it| it.kind == PeerRefusalKind::Cluster)
+    };
     assert!(is_shown());
     drop(b);
-    let wait = Wait { timeout: Duration::from_secs(30), ..Wait::DEFAULT };
-    wait.until("the status drops the refusal", async || !is_shown()).await;
+    let wait = Wait {
+        timeout: Duration::from_secs(30),
+        ..Wait::DEFAULT
+    };
+    wait.until("the status drops the refusal", async || !is_shown())
+        .await;
 }
 
 #[tokio::test]
 async fn repeated_refusal_of_peer_is_reported_once() {
     let (mut a, at, _reserved_port) = Member::alone().await;
-    let other = Identity { cluster: ClusterName::new("plantation").unwrap(), ..identity(2) };
+    let other = Identity {
+        cluster: ClusterName::new("plantation").unwrap(),
+        ..identity(2)
+    };
     for _ in 0..TIMES {
         let mut raw_peer = RawPeer::dial_with_hello(at, &hello([1, 1], &other, 1)).await;
         assert_eq!(raw_peer.read_frame().await.unwrap().kind, REFUSAL);
         raw_peer.wait_closed().await;
     }
     let reports = a.events_within(Duration::from_millis(100)).await;
-    let refusals = reports.iter().filter(|event| matches!(event, TransportEvent::Refused { .. }));
+    let refusals = reports
+        .iter()
+        .filter(|event| matches!(event, TransportEvent::Refused { .. }));
     assert_eq!(refusals.count(), 1, "{reports:?}");
-    assert_eq!(a.tcp.peers()[0].refusal.as_ref().unwrap().kind, PeerRefusalKind::Cluster);
+    assert_eq!(
+        a.tcp.peers()[0].refusal.as_ref().unwrap().kind,
+        PeerRefusalKind::Cluster
+    );
 }
 
 /// Uses the default backoff.
@@ -77,7 +119,10 @@ async fn down_peer_causes_few_attempts_and_one_log_line() {
     let bound = 20 + 4 * begin.elapsed().as_secs();
     assert!(attempts <= bound, "{attempts} attempts");
     assert_eq!(lines_with(&["unreachable", &at.to_string()]), 1);
-    assert_eq!(a.events_within(Duration::from_millis(10)).await, [TransportEvent::Unreachable(NodeId(2))]);
+    assert_eq!(
+        a.events_within(Duration::from_millis(10)).await,
+        [TransportEvent::Unreachable(NodeId(2))]
+    );
     println!("{attempts} attempts in {:?}", begin.elapsed());
 }
 
@@ -101,17 +146,26 @@ async fn repeated_garbage_is_logged_once_and_does_no_harm() {
         let _end_or_reset = unknown_peer.read_to_end(&mut rest).await;
         assert!(rest.is_empty());
     }
-    println!("300 times garbage, {} KiB each before the end", (sent / 300) >> 10);
+    println!(
+        "300 times garbage, {} KiB each before the end",
+        (sent / 300) >> 10
+    );
     assert_eq!(lines_with(&["127.0.0.77", "refused a connection"]), 1);
     b.send(1, Lane::Data, &frame(b"undisturbed"));
     assert_eq!(a.frame().await, (NodeId(2), frame(b"undisturbed")));
-    assert_eq!(b.events_within(Duration::from_millis(10)).await, [], "the peer's connections stay open");
+    assert_eq!(
+        b.events_within(Duration::from_millis(10)).await,
+        [],
+        "the peer's connections stay open"
+    );
 }
 
 /// Connections beyond `handshakes_max` are closed oldest first.
 #[tokio::test]
 async fn too_many_connections_are_logged_once() {
-    let config = config().handshakes_max(3).handshake_timeout(Duration::from_secs(600));
+    let config = config()
+        .handshakes_max(3)
+        .handshake_timeout(Duration::from_secs(600));
     let a = listen().await;
     let at = a.local_addr();
     let mut a = Member::start(a, &identity(1), &[], config);
@@ -125,7 +179,10 @@ async fn too_many_connections_are_logged_once() {
     }
     let reports = lines_with(&["listener error", "too many connections"]) - before;
     // Another test in this process also exceeds the limit, and shares the log.
-    assert!((1..=2).contains(&reports), "{reports} log lines for 197 closed connections");
+    assert!(
+        (1..=2).contains(&reports),
+        "{reports} log lines for 197 closed connections"
+    );
     assert_eq!(a.events_within(Duration::from_millis(10)).await, []);
 }
 
@@ -148,5 +205,8 @@ async fn slow_handshake_times_out() {
     }
     println!("{sent} bytes in {} ms", wait_max.as_millis());
     assert!(sent < 1_000);
-    assert_eq!(lines_with(&[&address.to_string(), "no handshake within 300 ms"]), 1);
+    assert_eq!(
+        lines_with(&[&address.to_string(), "no handshake within 300 ms"]),
+        1
+    );
 }

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use consensus_api::{
-    ClusterName, EngineName, Identity, Lane, NodeId, PeerRefusalKind, StoreId, Transport, TransportEvent,
+    ClusterName, EngineName, Identity, Lane, NodeId, PeerRefusalKind, StoreId, Transport,
+    TransportEvent,
 };
 use tokio::net::TcpListener;
 
@@ -16,7 +17,10 @@ const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
 /// Returns the kind of refusal in the member's status for its only peer.
 fn status_refusal_kind(member: &Member) -> Option<PeerRefusalKind> {
-    member.tcp.peers()[0].refusal.as_ref().map(|refusal| refusal.kind)
+    member.tcp.peers()[0]
+        .refusal
+        .as_ref()
+        .map(|refusal| refusal.kind)
 }
 
 /// Starts 2 members that must refuse each other. Asserts that both report the refusal once with the given text fragments, that both show
@@ -34,30 +38,52 @@ async fn refuse_each_other(identities: [Identity; 2], kind: PeerRefusalKind, tex
     }
     for member in [&mut a, &mut b] {
         for event in member.events_within(QUIET_PERIOD).await {
-            assert!(matches!(event, TransportEvent::Unreachable(_)), "{event:?} came after the refusal");
+            assert!(
+                matches!(event, TransportEvent::Unreachable(_)),
+                "{event:?} came after the refusal"
+            );
         }
     }
 }
 
 #[tokio::test]
 async fn other_cluster_is_refused() {
-    let other = Identity { cluster: ClusterName::new("vineyard").unwrap(), ..identity(2) };
+    let other = Identity {
+        cluster: ClusterName::new("vineyard").unwrap(),
+        ..identity(2)
+    };
     let text = ["node 1", "node 2", "\"orchard\"", "\"vineyard\""];
     refuse_each_other([identity(1), other], PeerRefusalKind::Cluster, &text).await;
 }
 
 #[tokio::test]
 async fn other_engine_is_refused() {
-    let other = Identity { engine: EngineName("multi-paxos"), ..identity(2) };
-    let text = ["node 1", "node 2", "\"raft\"", "\"multi-paxos\"", "one engine"];
+    let other = Identity {
+        engine: EngineName("multi-paxos"),
+        ..identity(2)
+    };
+    let text = [
+        "node 1",
+        "node 2",
+        "\"raft\"",
+        "\"multi-paxos\"",
+        "one engine",
+    ];
     refuse_each_other([identity(1), other], PeerRefusalKind::Engine, &text).await;
 }
 
 #[tokio::test]
 async fn same_store_is_refused() {
-    let copy = Identity { store: identity(1).store, ..identity(2) };
-    refuse_each_other([identity(1), copy], PeerRefusalKind::SameStore, &["node 1", "node 2", "same store"])
-        .await;
+    let copy = Identity {
+        store: identity(1).store,
+        ..identity(2)
+    };
+    refuse_each_other(
+        [identity(1), copy],
+        PeerRefusalKind::SameStore,
+        &["node 1", "node 2", "same store"],
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -69,22 +95,45 @@ async fn wrong_node_at_address_is_refused() {
     // Node 1 dials node 3 as node 2, and refuses the connection from node 3 as unknown.
     let mut reports = [a.refusal().await, a.refusal().await];
     reports.sort();
-    assert_eq!([reports[0].0, reports[1].0], [Some(NodeId(2)), Some(NodeId(3))]);
-    assert!(reports[0].1.contains("looked for node 2 where node 3 answers"), "{reports:?}");
-    assert!(reports[1].1.contains("node 3 is not among the peers of node 1"), "{reports:?}");
+    assert_eq!(
+        [reports[0].0, reports[1].0],
+        [Some(NodeId(2)), Some(NodeId(3))]
+    );
+    assert!(
+        reports[0]
+            .1
+            .contains("looked for node 2 where node 3 answers"),
+        "{reports:?}"
+    );
+    assert!(
+        reports[1]
+            .1
+            .contains("node 3 is not among the peers of node 1"),
+        "{reports:?}"
+    );
     assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::WrongNode));
     let mut reports = [c.refusal().await.1, c.refusal().await.1];
     // The status of node 3 shows whichever refusal came last.
     let kinds = [PeerRefusalKind::WrongNode, PeerRefusalKind::Stranger];
     assert!(status_refusal_kind(&c).is_some_and(|kind| kinds.contains(&kind)));
     reports.sort();
-    assert!(reports[0].contains("looked for node 2 where node 3 answers"), "{reports:?}");
-    assert!(reports[1].contains("node 3 is not among the peers of node 1"), "{reports:?}");
-    let unknown = TransportEvent::UnknownPeer { peer: NodeId(3), address: c_at.to_string() };
+    assert!(
+        reports[0].contains("looked for node 2 where node 3 answers"),
+        "{reports:?}"
+    );
+    assert!(
+        reports[1].contains("node 3 is not among the peers of node 1"),
+        "{reports:?}"
+    );
+    let unknown = TransportEvent::UnknownPeer {
+        peer: NodeId(3),
+        address: c_at.to_string(),
+    };
     a.until(&unknown).await;
     for member in [&mut a, &mut c] {
         let later = member.events_within(QUIET_PERIOD).await;
-        let is_expected = |event| matches!(event, &TransportEvent::Unreachable(_)) || *event == unknown;
+        let is_expected =
+            |event| matches!(event, &TransportEvent::Unreachable(_)) || *event == unknown;
         assert!(later.iter().all(is_expected), "{later:?}");
     }
 }
@@ -99,7 +148,8 @@ async fn own_node_id_is_refused() {
         let mut raw_peer = RawPeer::dial_with_hello(address, &hello([1, 1], &twin, 1)).await;
         let refusal = raw_peer.read_frame().await.unwrap();
         assert_eq!(refusal.kind, REFUSAL);
-        let both_addresses = format!("two processes call themselves node 1, at {address} and at 127.0.0.1:");
+        let both_addresses =
+            format!("two processes call themselves node 1, at {address} and at 127.0.0.1:");
         assert!(String::from_utf8_lossy(&refusal.head).contains(&both_addresses));
         raw_peer.wait_closed().await;
     }
@@ -114,7 +164,10 @@ async fn own_address_given_for_peer_is_reported_as_such() {
     let address = a.local_addr();
     let mut a = Member::start(a, &identity(1), &[(2, address)], config());
     let (_, reason) = a.refusal().await;
-    assert!(reason.starts_with("node 1 reached itself at the address of node 2"), "{reason}");
+    assert!(
+        reason.starts_with("node 1 reached itself at the address of node 2"),
+        "{reason}"
+    );
 }
 
 #[tokio::test]
@@ -129,7 +182,10 @@ async fn second_process_with_same_id_is_refused() {
     assert_eq!(older.read_frame().await.unwrap().kind, REFUSAL);
     let (peer, reason) = a.refusal().await;
     assert_eq!(peer, Some(NodeId(2)));
-    assert!(reason.contains("two processes call themselves node 2"), "{reason}");
+    assert!(
+        reason.contains("two processes call themselves node 2"),
+        "{reason}"
+    );
     assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::SameNode));
 }
 
@@ -137,11 +193,24 @@ async fn second_process_with_same_id_is_refused() {
 #[tokio::test]
 async fn duplicate_id_does_not_displace_connected_member() {
     let (mut a, address, _reserved_port) = Member::alone().await;
-    let (member, mistaken) = (identity(2), Identity { store: StoreId(99), ..identity(2) });
+    let (member, mistaken) = (
+        identity(2),
+        Identity {
+            store: StoreId(99),
+            ..identity(2)
+        },
+    );
     let mut connected = RawPeer::connect_as(address, &member, 1).await;
     assert!(!accepts(address, &mistaken).await);
-    assert!(a.refusal().await.1.contains("two processes call themselves node 2"));
-    connected.write(&RawFrame::message(1, b"still here").bytes()).await;
+    assert!(
+        a.refusal()
+            .await
+            .1
+            .contains("two processes call themselves node 2")
+    );
+    connected
+        .write(&RawFrame::message(1, b"still here").bytes())
+        .await;
     assert_eq!(a.frame().await.1, frame(b"still here"));
 }
 
@@ -149,14 +218,25 @@ async fn duplicate_id_does_not_displace_connected_member() {
 #[tokio::test]
 async fn duplicate_id_does_not_lock_out_restarted_member() {
     let (mut a, address, _reserved_port) = Member::alone().await;
-    let (member, mistaken) = (identity(2), Identity { store: StoreId(99), ..identity(2) });
+    let (member, mistaken) = (
+        identity(2),
+        Identity {
+            store: StoreId(99),
+            ..identity(2)
+        },
+    );
     a.tcp.set_store(member.node, Some(member.store));
     let mut duplicate = RawPeer::connect_as(address, &mistaken, 1).await;
     let mut returned = RawPeer::connect_as(address, &member, 1).await;
     duplicate.wait_closed().await;
-    returned.write(&RawFrame::message(1, b"back again").bytes()).await;
+    returned
+        .write(&RawFrame::message(1, b"back again").bytes())
+        .await;
     assert_eq!(a.frame().await.1, frame(b"back again"));
-    assert!(!accepts(address, &mistaken).await, "the member is connected");
+    assert!(
+        !accepts(address, &mistaken).await,
+        "the member is connected"
+    );
 }
 
 /// Returns whether the node at `address` accepts this incarnation of node 2, and then disconnects.
@@ -170,24 +250,37 @@ async fn late_hello_of_dead_process_does_not_lock_out_successor() {
     let (mut a, address, _reserved_port) = Member::alone().await;
     let (dead, live) = (identity(2), identity(2));
     let mut before = RawPeer::connect_as(address, &live, 1).await;
-    assert!(accepts(address, &dead).await, "an unknown incarnation counts as newer");
+    assert!(
+        accepts(address, &dead).await,
+        "an unknown incarnation counts as newer"
+    );
     before.wait_closed().await;
     // The live process is refused only until the node sees the dead connection close.
     let deadline = Instant::now() + Duration::from_secs(20);
     while !accepts(address, &live).await {
-        assert!(Instant::now() < deadline, "the live process stays locked out");
+        assert!(
+            Instant::now() < deadline,
+            "the live process stays locked out"
+        );
     }
     // An incarnation that has sent frames is not replaced by an earlier incarnation, even while disconnected.
     let newer = identity(2);
     let mut raw_peer = RawPeer::connect_as(address, &newer, 1).await;
-    raw_peer.write(&RawFrame::message(1, b"alive").bytes()).await;
+    raw_peer
+        .write(&RawFrame::message(1, b"alive").bytes())
+        .await;
     assert_eq!(a.frame().await.1, frame(b"alive"));
     drop(raw_peer);
     while a.tcp.peers()[0].calls {
         tokio::task::yield_now().await;
     }
     assert!(!accepts(address, &live).await);
-    assert!(a.refusal().await.1.contains("two processes call themselves node 2"));
+    assert!(
+        a.refusal()
+            .await
+            .1
+            .contains("two processes call themselves node 2")
+    );
     assert!(accepts(address, &newer).await);
 }
 
@@ -200,10 +293,18 @@ async fn inbound_incompatible_version_is_refused() {
         assert_eq!(raw_peer.read_frame().await.unwrap().kind, REFUSAL);
     }
     let (_, reason) = a.refusal().await;
-    assert!(reason.contains("node 2 speaks the protocol versions 2 to 9, node 1 1 to 1"), "{reason}");
+    assert!(
+        reason.contains("node 2 speaks the protocol versions 2 to 9, node 1 1 to 1"),
+        "{reason}"
+    );
     assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::Version));
     let later = a.events_within(QUIET_PERIOD).await;
-    assert!(!later.iter().any(|event| matches!(event, TransportEvent::Refused { .. })), "{later:?}");
+    assert!(
+        !later
+            .iter()
+            .any(|event| matches!(event, TransportEvent::Refused { .. })),
+        "{later:?}"
+    );
     // A peer that also supports our version is accepted, whatever a later version appends to its hello.
     let mut raw_peer = RawPeer::dial(address).await;
     let mut newer_hello = hello([1, 9], &newer, 1);
@@ -218,15 +319,28 @@ async fn inbound_incompatible_version_is_refused() {
 async fn outbound_incompatible_version_is_refused() {
     let b = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let me = identity(1);
-    let mut a = Member::start(listen().await, &me, &[(2, b.local_addr().unwrap())], config());
+    let mut a = Member::start(
+        listen().await,
+        &me,
+        &[(2, b.local_addr().unwrap())],
+        config(),
+    );
     let (stream, _) = b.accept().await.unwrap();
     let mut raw_peer = RawPeer { stream };
     let port = a.tcp.local_addr().port().to_le_bytes();
-    assert_eq!(raw_peer.read_frame().await.unwrap().head, [&hello([1, 1], &me, 2)[..], &port].concat());
-    raw_peer.write(&RawFrame::hello(&hello([7, 9], &identity(2), 1)).bytes()).await;
+    assert_eq!(
+        raw_peer.read_frame().await.unwrap().head,
+        [&hello([1, 1], &me, 2)[..], &port].concat()
+    );
+    raw_peer
+        .write(&RawFrame::hello(&hello([7, 9], &identity(2), 1)).bytes())
+        .await;
     let (peer, reason) = a.refusal().await;
     assert_eq!(peer, Some(NodeId(2)));
-    assert!(reason.contains("node 2 speaks the protocol versions 7 to 9"), "{reason}");
+    assert!(
+        reason.contains("node 2 speaks the protocol versions 7 to 9"),
+        "{reason}"
+    );
     assert_eq!(status_refusal_kind(&a), Some(PeerRefusalKind::Version));
     raw_peer.wait_closed().await;
 }

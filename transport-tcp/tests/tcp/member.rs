@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus_api::{
-    ClusterName, ConnectionState, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId, Transport,
-    TransportEvent,
+    ClusterName, ConnectionState, EngineName, Frame, Identity, Incarnation, Lane, NodeId, StoreId,
+    Transport, TransportEvent,
 };
 use quorate_transport_tcp::{Listener, Tcp, TcpConfig};
 use tokio::net::{TcpListener, TcpSocket};
@@ -38,7 +38,9 @@ pub(crate) fn identity(node: u64) -> Identity {
 
 /// Returns a configuration with a short backoff, which keeps the tests fast.
 pub(crate) fn config() -> TcpConfig {
-    TcpConfig::default().backoff_min(Duration::from_millis(2)).backoff_max(Duration::from_millis(20))
+    TcpConfig::default()
+        .backoff_min(Duration::from_millis(2))
+        .backoff_max(Duration::from_millis(20))
 }
 
 pub(crate) async fn listen() -> Listener {
@@ -59,7 +61,10 @@ pub(crate) fn bytes(len: usize, seed: usize) -> Bytes {
 }
 
 pub(crate) fn frame(head: &[u8]) -> Frame {
-    Frame { head: Bytes::copy_from_slice(head), body: Bytes::new() }
+    Frame {
+        head: Bytes::copy_from_slice(head),
+        body: Bytes::new(),
+    }
 }
 
 impl Member {
@@ -69,7 +74,12 @@ impl Member {
         peers: &[(u64, SocketAddr)],
         config: TcpConfig,
     ) -> Self {
-        Self::attach(listener.with_peers(identity.node, peers).with_config(config), identity)
+        Self::attach(
+            listener
+                .with_peers(identity.node, peers)
+                .with_config(config),
+            identity,
+        )
     }
 
     /// Attaches a transport that the test has configured itself.
@@ -100,7 +110,15 @@ impl Member {
     /// Starts node 1. Also returns the listener at which node 1 dials node 2, which the test impersonates.
     pub(crate) async fn dialling(config: TcpConfig) -> (Self, TcpListener) {
         let peer = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        (Self::start(listen().await, &identity(1), &[(2, peer.local_addr().unwrap())], config), peer)
+        (
+            Self::start(
+                listen().await,
+                &identity(1),
+                &[(2, peer.local_addr().unwrap())],
+                config,
+            ),
+            peer,
+        )
     }
 
     /// Starts nodes 1 and 2 as peers, without waiting for a connection.
@@ -130,7 +148,9 @@ impl Member {
 
     pub(crate) async fn next(&mut self) -> TransportEvent {
         let next = poll_fn(|cx| self.tcp.poll_arrival(cx));
-        timeout(TIMEOUT, next).await.expect("an event arrives in time")
+        timeout(TIMEOUT, next)
+            .await
+            .expect("an event arrives in time")
     }
 
     /// Waits for the event `awaited`, and discards earlier events.
@@ -140,7 +160,10 @@ impl Member {
 
     /// Waits until the connection to the first peer is open.
     pub(crate) async fn until_open(&self) {
-        eventually("the connection opens", async || self.tcp.peers()[0].reach == ConnectionState::Open).await;
+        eventually("the connection opens", async || {
+            self.tcp.peers()[0].reach == ConnectionState::Open
+        })
+        .await;
     }
 
     /// Returns the next frame, and discards other events.

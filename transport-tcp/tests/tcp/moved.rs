@@ -32,7 +32,11 @@ async fn stale_log_address_falls_back_to_configured_address() {
 #[tokio::test]
 async fn other_member_at_old_address_is_skipped() {
     let (a, b, c) = (listen().await, listen().await, listen().await);
-    let peers = [(1, a.local_addr()), (2, b.local_addr()), (3, c.local_addr())];
+    let peers = [
+        (1, a.local_addr()),
+        (2, b.local_addr()),
+        (3, c.local_addr()),
+    ];
     let _c = Member::start(c, &identity(3), &[], config());
     let mut a = Member::start(a, &identity(1), &peers[..2], config());
     a.tcp.set_address(NodeId(2), &peers[2].1.to_string());
@@ -48,8 +52,14 @@ async fn working_log_address_overrides_configured_address() {
     let b = Tcp::listen("0.0.0.0:0").await.unwrap();
     let port = b.local_addr().port();
     let (configured, from_log) = (format!("127.0.0.1:{port}"), format!("localhost:{port}"));
-    let mut b = Member::attach(b.with_peers(2, [(1, "127.0.0.1:0")]).with_config(config()), &identity(2));
-    let a = listen().await.with_peers(1, [(2, configured)]).with_config(config());
+    let mut b = Member::attach(
+        b.with_peers(2, [(1, "127.0.0.1:0")]).with_config(config()),
+        &identity(2),
+    );
+    let a = listen()
+        .await
+        .with_peers(1, [(2, configured)])
+        .with_config(config());
     let mut a = Member::attach(a, &identity(1));
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.tcp.set_address(NodeId(2), &from_log);
@@ -63,27 +73,57 @@ async fn working_log_address_overrides_configured_address() {
 #[tokio::test]
 async fn invalid_address_is_refused_at_once() {
     crate::captured_log::start();
-    let refused = Tcp::bind(1, [(1, "127.0.0.1")]).await.unwrap_err().to_string();
-    assert!(refused.contains("it has no port; write 127.0.0.1:PORT"), "{refused}");
+    let refused = Tcp::bind(1, [(1, "127.0.0.1")])
+        .await
+        .unwrap_err()
+        .to_string();
+    assert!(
+        refused.contains("it has no port; write 127.0.0.1:PORT"),
+        "{refused}"
+    );
     let refused = Tcp::listen(":7000").await.unwrap_err().to_string();
-    assert!(refused.contains("write HOST:7000, or 0.0.0.0:7000 to listen on all"), "{refused}");
+    assert!(
+        refused.contains("write HOST:7000, or 0.0.0.0:7000 to listen on all"),
+        "{refused}"
+    );
     let peers = [(1, "tcp://127.0.0.1:0/"), (2, "10.0.0.2")];
-    let refused = Tcp::bind(1, &peers).await.unwrap().attach(&identity(1)).unwrap_err().to_string();
+    let refused = Tcp::bind(1, &peers)
+        .await
+        .unwrap()
+        .attach(&identity(1))
+        .unwrap_err()
+        .to_string();
     assert!(
         refused.contains("node 2 cannot be dialled: \"10.0.0.2\" is no address: it has no port"),
         "{refused}"
     );
     // A node's own address may be invalid, because the first release accepted any text there.
-    let mut tcp = Tcp::listen("127.0.0.1:0").await.unwrap().with_peers(1, [(1, "myself")]);
+    let mut tcp = Tcp::listen("127.0.0.1:0")
+        .await
+        .unwrap()
+        .with_peers(1, [(1, "myself")]);
     tcp.attach(&identity(1)).unwrap();
     assert_eq!(tcp.advertised_address(), None);
     assert!(lines_with(&["\"myself\" is no address of this node"]) > 0);
     // A member validates an address from the operator before it reaches the others.
     let tcp = Tcp::bind(1, &peers[..1]).await.unwrap();
-    assert_eq!(tcp.check_address(" tcp://node-2:7000/").unwrap(), "node-2:7000");
-    assert_eq!(tcp.check_address("").unwrap(), "", "an empty address is valid");
+    assert_eq!(
+        tcp.check_address(" tcp://node-2:7000/").unwrap(),
+        "node-2:7000"
+    );
+    assert_eq!(
+        tcp.check_address("").unwrap(),
+        "",
+        "an empty address is valid"
+    );
     for invalid in ["node-2", "node-2:0", "node-2:65536"] {
-        assert!(tcp.check_address(invalid).unwrap_err().to_string().contains("write"), "{invalid}");
+        assert!(
+            tcp.check_address(invalid)
+                .unwrap_err()
+                .to_string()
+                .contains("write"),
+            "{invalid}"
+        );
     }
 }
 
@@ -98,7 +138,10 @@ async fn peer_outage_and_recovery_are_logged_once() {
     eventually("a refusal", async || a.tcp.peers()[0].refusal.is_some()).await;
     let shown = a.tcp.peers().remove(0);
     let why = shown.refusal.unwrap();
-    assert_eq!((shown.reach, why.kind), (ConnectionState::Closed, PeerRefusalKind::OutOfReach));
+    assert_eq!(
+        (shown.reach, why.kind),
+        (ConnectionState::Closed, PeerRefusalKind::OutOfReach)
+    );
     assert!(why.reason.contains("refused"), "{}", why.reason);
     drop(reserved_port);
     let b = crate::reconnects::listen_again(dead_at).await;

@@ -24,7 +24,11 @@ async fn recorded() -> Vec<u8> {
     let at = listener.local_addr().unwrap();
     let mut member = Member::start(listen().await, &identity(2), &[(1, at)], config());
     for number in 0..20_u8 {
-        let lane = if number % 3 == 0 { Lane::Control } else { Lane::Data };
+        let lane = if number % 3 == 0 {
+            Lane::Control
+        } else {
+            Lane::Data
+        };
         member.send(1, lane, &frame(&vec![number; usize::from(number) * 40]));
     }
     let (mut stream, _) = listener.accept().await.unwrap();
@@ -33,7 +37,10 @@ async fn recorded() -> Vec<u8> {
     let mut rest = vec![0; usize::from(bytes[HEAD_LENGTH_AT])];
     stream.read_exact(&mut rest).await.unwrap();
     bytes.extend(rest);
-    stream.write_all(&RawFrame::hello(&hello([1, 1], &identity(1), 2)).bytes()).await.unwrap();
+    stream
+        .write_all(&RawFrame::hello(&hello([1, 1], &identity(1), 2)).bytes())
+        .await
+        .unwrap();
     while bytes.len() < 7_600 {
         let mut more = [0; 4_096];
         let read = stream.read(&mut more).await.unwrap();
@@ -44,7 +51,9 @@ async fn recorded() -> Vec<u8> {
 
 /// Returns the next number of a deterministic generator (LCG).
 fn next_random(seed: &mut u64) -> usize {
-    *seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+    *seed = seed
+        .wrapping_mul(6_364_136_223_846_793_005)
+        .wrapping_add(1_442_695_040_888_963_407);
     (*seed >> 33) as usize
 }
 
@@ -66,7 +75,8 @@ fn mutated(session: &[u8], hello_len: usize, seed: &mut u64) -> Vec<u8> {
     if next_random(seed).is_multiple_of(2) {
         let mut at = hello_len;
         while at + HEADER_BYTES <= bytes.len() {
-            let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
+            let number =
+                |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
             let end = (at + HEADER_BYTES)
                 .saturating_add(number(at + HEAD_LENGTH_AT))
                 .saturating_add(number(at + BODY_LENGTH_AT))
@@ -86,8 +96,12 @@ async fn mutated_traffic_does_not_affect_other_peers() {
     let session = recorded().await;
     let hello_len = HEADER_BYTES + usize::from(session[HEAD_LENGTH_AT]);
     let (_reserved_port, dead_address) = dead_address();
-    let mut a =
-        Member::start(listen().await, &identity(1), &[(2, dead_address), (3, dead_address)], config());
+    let mut a = Member::start(
+        listen().await,
+        &identity(1),
+        &[(2, dead_address), (3, dead_address)],
+        config(),
+    );
     let at = a.tcp.local_addr();
     let honest_identity: Identity = identity(3);
     let mut honest = RawPeer::connect_as(at, &honest_identity, 1).await;
@@ -106,7 +120,9 @@ async fn mutated_traffic_does_not_affect_other_peers() {
         assert!(sent.is_empty() || sent[3] == HELLO, "play {replay}");
         // Another peer is still served on its existing connection.
         sequence += 1;
-        honest.write(&RawFrame::message(sequence, &sequence.to_le_bytes()).bytes()).await;
+        honest
+            .write(&RawFrame::message(sequence, &sequence.to_le_bytes()).bytes())
+            .await;
         loop {
             let (from, received) = a.frame().await;
             if from == NodeId(3) {

@@ -32,12 +32,28 @@ pub(crate) struct RawFrame {
 impl RawFrame {
     pub(crate) fn hello(hello: &[u8]) -> Self {
         let (head, body) = (hello.to_vec(), Vec::new());
-        Self { version: 0, kind: HELLO, flags: 1, lane: 0, head, body, sequence: 0 }
+        Self {
+            version: 0,
+            kind: HELLO,
+            flags: 1,
+            lane: 0,
+            head,
+            body,
+            sequence: 0,
+        }
     }
 
     pub(crate) fn message(sequence: u32, head: &[u8]) -> Self {
         let (head, body) = (head.to_vec(), Vec::new());
-        Self { version: 1, kind: MESSAGE, flags: 1, lane: 1, head, body, sequence }
+        Self {
+            version: 1,
+            kind: MESSAGE,
+            flags: 1,
+            lane: 1,
+            head,
+            body,
+            sequence,
+        }
     }
 
     pub(crate) fn bytes(&self) -> Vec<u8> {
@@ -82,7 +98,9 @@ pub(crate) struct RawPeer {
 
 impl RawPeer {
     pub(crate) async fn dial(address: SocketAddr) -> Self {
-        Self { stream: TcpStream::connect(address).await.unwrap() }
+        Self {
+            stream: TcpStream::connect(address).await.unwrap(),
+        }
     }
 
     /// Connects and sends `hello`.
@@ -104,7 +122,9 @@ impl RawPeer {
         let (stream, _) = timeout(TIMEOUT, listener.accept()).await.unwrap().unwrap();
         let mut raw_peer = Self { stream };
         assert_eq!(raw_peer.read_frame().await.unwrap().kind, HELLO);
-        raw_peer.write(&RawFrame::hello(&hello([1, 1], me, peer)).bytes()).await;
+        raw_peer
+            .write(&RawFrame::hello(&hello([1, 1], me, peer)).bytes())
+            .await;
         raw_peer
     }
 
@@ -134,7 +154,11 @@ impl RawPeer {
             body,
             sequence: number(20),
         };
-        assert_eq!(wire.bytes()[..32], header, "the header matches the specification");
+        assert_eq!(
+            wire.bytes()[..32],
+            header,
+            "the header matches the specification"
+        );
         Some(wire)
     }
 

@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use consensus_api::{
-    ConnectionState, EngineName, Frame, Identity, Lane, NodeId, PeerRefusalKind, SendError, Transport,
-    TransportEvent,
+    ConnectionState, EngineName, Frame, Identity, Lane, NodeId, PeerRefusalKind, SendError,
+    Transport, TransportEvent,
 };
 use quorate_transport_tcp::{Listener, Tcp};
 
@@ -31,7 +31,12 @@ async fn restarted_peer_reconnects() {
         a.until(&TransportEvent::Unreachable(NodeId(2))).await;
         let stale = a.tcp.send(NodeId(2), Lane::Control, frame(b"stale"));
         assert_eq!(stale, Err(SendError::Unreachable));
-        let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], config());
+        let mut b = Member::start(
+            listen_again(b_at).await,
+            &identity(2),
+            &[(1, a_at)],
+            config(),
+        );
         a.until(&TransportEvent::Connected(NodeId(2))).await;
         a.send(2, Lane::Control, &frame(&[incarnation]));
         assert_eq!(b.frame().await, (NodeId(1), frame(&[incarnation])));
@@ -47,7 +52,10 @@ async fn ended_peer_is_reported_down_once() {
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     a.until(&TransportEvent::Down(NodeId(2))).await;
     let later = a.events_within(Duration::from_millis(100)).await;
-    assert!(!later.contains(&TransportEvent::Down(NodeId(2))), "{later:?}");
+    assert!(
+        !later.contains(&TransportEvent::Down(NodeId(2))),
+        "{later:?}"
+    );
 }
 
 #[tokio::test]
@@ -59,7 +67,12 @@ async fn starting_peer_is_dialled_without_backoff() {
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     drop(reserved_port);
     for _ in 0..2 {
-        let b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a.tcp.local_addr())], config());
+        let b = Member::start(
+            listen_again(b_at).await,
+            &identity(2),
+            &[(1, a.tcp.local_addr())],
+            config(),
+        );
         a.until(&TransportEvent::Connected(NodeId(2))).await;
         drop(b);
         a.until(&TransportEvent::Unreachable(NodeId(2))).await;
@@ -69,11 +82,23 @@ async fn starting_peer_is_dialled_without_backoff() {
 #[tokio::test]
 async fn never_started_peer_is_reported_unreachable_once() {
     let (_reserved_port, dead_at) = dead_address();
-    let peers = [(2, dead_at.to_string()), (3, "name.invalid:7000".to_owned())];
-    let mut a = Member::attach(listen().await.with_peers(1, &peers).with_config(config()), &identity(1));
+    let peers = [
+        (2, dead_at.to_string()),
+        (3, "name.invalid:7000".to_owned()),
+    ];
+    let mut a = Member::attach(
+        listen().await.with_peers(1, &peers).with_config(config()),
+        &identity(1),
+    );
     let mut reports = [a.next().await, a.next().await];
     reports.sort_by_key(|event| format!("{event:?}"));
-    assert_eq!(reports, [TransportEvent::Unreachable(NodeId(2)), TransportEvent::Unreachable(NodeId(3))]);
+    assert_eq!(
+        reports,
+        [
+            TransportEvent::Unreachable(NodeId(2)),
+            TransportEvent::Unreachable(NodeId(3))
+        ]
+    );
     assert_eq!(a.events_within(Duration::from_millis(100)).await, []);
 }
 
@@ -109,7 +134,10 @@ async fn peer_that_stops_reading_times_out() {
     let config = config().idle_timeout(Duration::from_millis(200));
     let (mut a, b) = Member::dialling(config).await;
     let _reads_nothing = RawPeer::accept(&b, &identity(2), 1).await;
-    let large = Frame { head: crate::member::bytes(1 << 20, 0), ..Frame::default() };
+    let large = Frame {
+        head: crate::member::bytes(1 << 20, 0),
+        ..Frame::default()
+    };
     for _ in 0..60 {
         a.send(2, Lane::Data, &large);
     }
@@ -128,7 +156,10 @@ async fn idle_connection_stays_open() {
     a.send(2, Lane::Data, &frame(b"on the same connection"));
     assert_eq!(
         b.next().await,
-        TransportEvent::Frame { from: NodeId(1), frame: frame(b"on the same connection") }
+        TransportEvent::Frame {
+            from: NodeId(1),
+            frame: frame(b"on the same connection")
+        }
     );
 }
 
@@ -183,12 +214,24 @@ async fn invalid_setup_fails_at_start() {
     let assert_contains = |error: consensus_api::TransportError, text: &str| {
         assert!(error.to_string().contains(text), "{error}");
     };
-    assert_contains(Tcp::bind(2, &peers).await.unwrap_err(), "node 2 is not among its peers");
-    assert_contains(Tcp::bind(1, [(1, "nowhere")]).await.unwrap_err(), "cannot listen on nowhere");
+    assert_contains(
+        Tcp::bind(2, &peers).await.unwrap_err(),
+        "node 2 is not among its peers",
+    );
+    assert_contains(
+        Tcp::bind(1, [(1, "nowhere")]).await.unwrap_err(),
+        "cannot listen on nowhere",
+    );
     let mut tcp = Tcp::bind(1, &peers).await.unwrap();
     let taken = [(2, tcp.local_addr())];
-    assert_contains(Tcp::bind(2, &taken).await.unwrap_err(), "is in use; stop the other process");
-    assert_contains(tcp.attach(&identity(2)).unwrap_err(), "bound for node 1, and node 2 attaches it");
+    assert_contains(
+        Tcp::bind(2, &taken).await.unwrap_err(),
+        "is in use; stop the other process",
+    );
+    assert_contains(
+        tcp.attach(&identity(2)).unwrap_err(),
+        "bound for node 1, and node 2 attaches it",
+    );
     let wrong = config().frame_bytes_max(usize::MAX);
     let mut misconfigured = Tcp::bind(1, &peers).await.unwrap().with_config(wrong);
     assert_contains(
@@ -197,7 +240,10 @@ async fn invalid_setup_fails_at_start() {
     );
     let mut elsewhere = Tcp::bind(1, &peers).await.unwrap();
     let attach = move || elsewhere.attach(&identity(1)).unwrap_err();
-    assert_contains(std::thread::spawn(attach).join().unwrap(), "within a tokio runtime");
+    assert_contains(
+        std::thread::spawn(attach).join().unwrap(),
+        "within a tokio runtime",
+    );
     let me: Identity = identity(1);
     tcp.attach(&me).unwrap();
     assert_contains(tcp.attach(&me).unwrap_err(), "attached already");
@@ -206,8 +252,13 @@ async fn invalid_setup_fails_at_start() {
 /// A transport may be bound in one runtime and attached in another.
 #[test]
 fn transport_moves_between_runtimes() {
-    let runtime =
-        || tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let runtime = || {
+        tokio::runtime::Builder::new_multi_thread()
+            .worker_threads(2)
+            .enable_all()
+            .build()
+            .unwrap()
+    };
     let (a, b) = runtime().block_on(async { (listen().await, listen().await) });
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     runtime().block_on(async {
@@ -227,7 +278,12 @@ async fn peer_can_be_added_moved_and_removed() {
     let b = listen().await;
     let first = b.local_addr();
     let mut b = Member::start(b, &me, &[(1, a_at)], config());
-    assert!(b.refusal().await.1.contains("node 2 is not among the peers of node 1"));
+    assert!(
+        b.refusal()
+            .await
+            .1
+            .contains("node 2 is not among the peers of node 1")
+    );
     a.tcp.set_address(NodeId(2), &first.to_string());
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     a.send(2, Lane::Data, &frame(b"welcome"));
@@ -237,7 +293,8 @@ async fn peer_can_be_added_moved_and_removed() {
     assert_eq!(a.frame().await, (NodeId(2), frame(b"thanks")));
     // The peer moves while its old process still runs.
     let again = listen().await;
-    a.tcp.set_address(NodeId(2), &again.local_addr().to_string());
+    a.tcp
+        .set_address(NodeId(2), &again.local_addr().to_string());
     a.until(&TransportEvent::Unreachable(NodeId(2))).await;
     drop(b);
     let mut moved = Member::start(again, &me, &[(1, a_at)], config());
@@ -252,10 +309,19 @@ async fn peer_can_be_added_moved_and_removed() {
     assert_eq!(a.frame().await.1, frame(b"from here"));
     // After `forget`, both directions are disconnected.
     a.tcp.forget(NodeId(2));
-    assert_eq!(a.tcp.send(NodeId(2), Lane::Data, frame(b"")), Err(SendError::UnknownPeer));
+    assert_eq!(
+        a.tcp.send(NodeId(2), Lane::Data, frame(b"")),
+        Err(SendError::UnknownPeer)
+    );
     assert_eq!(a.tcp.peers(), []);
     moved.until(&TransportEvent::Unreachable(NodeId(1))).await;
-    assert!(moved.refusal().await.1.contains("node 2 is not among the peers of node 1"));
+    assert!(
+        moved
+            .refusal()
+            .await
+            .1
+            .contains("node 2 is not among the peers of node 1")
+    );
     a.tcp.set_address(NodeId(2), &status[0].address);
     moved.until(&TransportEvent::Connected(NodeId(1))).await;
 }
@@ -267,8 +333,15 @@ async fn status_shows_state_of_every_connection() {
     let peers = [(2, b.local_addr()), (3, dead_at)];
     let mut a = Member::start(listen().await, &identity(1), &peers, config());
     let status = a.tcp.peers();
-    assert_eq!(status.iter().map(|peer| peer.peer).collect::<Vec<_>>(), [NodeId(2), NodeId(3)]);
-    assert!(status.iter().all(|peer| peer.reach == ConnectionState::Untried && !peer.calls));
+    assert_eq!(
+        status.iter().map(|peer| peer.peer).collect::<Vec<_>>(),
+        [NodeId(2), NodeId(3)]
+    );
+    assert!(
+        status
+            .iter()
+            .all(|peer| peer.reach == ConnectionState::Untried && !peer.calls)
+    );
     a.until(&TransportEvent::Unreachable(NodeId(3))).await;
     assert_eq!(
         (a.tcp.peers()[1].reach, &*a.tcp.peers()[1].address),
@@ -276,17 +349,32 @@ async fn status_shows_state_of_every_connection() {
     );
     // A peer with another engine is refused. The status shows the refusal until a matching peer connects.
     let b_at = b.local_addr();
-    let wrong = Identity { engine: EngineName("multi-paxos"), ..identity(2) };
+    let wrong = Identity {
+        engine: EngineName("multi-paxos"),
+        ..identity(2)
+    };
     let a_at = a.tcp.local_addr();
     let b = Member::start(b, &wrong, &[(1, a_at)], config());
     a.refusal().await;
     let refusal = a.tcp.peers()[0].refusal.clone().unwrap();
     assert_eq!(refusal.kind, PeerRefusalKind::Engine);
-    assert!(refusal.reason.contains("run one engine on all nodes"), "{}", refusal.reason);
+    assert!(
+        refusal.reason.contains("run one engine on all nodes"),
+        "{}",
+        refusal.reason
+    );
     drop(b);
-    let mut b = Member::start(listen_again(b_at).await, &identity(2), &[(1, a_at)], config());
+    let mut b = Member::start(
+        listen_again(b_at).await,
+        &identity(2),
+        &[(1, a_at)],
+        config(),
+    );
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     b.until(&TransportEvent::Connected(NodeId(1))).await;
     let status = &a.tcp.peers()[0];
-    assert_eq!((status.reach, status.calls, &status.refusal), (ConnectionState::Open, true, &None));
+    assert_eq!(
+        (status.reach, status.calls, &status.refusal),
+        (ConnectionState::Open, true, &None)
+    );
 }

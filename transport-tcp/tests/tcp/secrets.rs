@@ -37,7 +37,10 @@ async fn refuse_each_other(mut members: [Member; 2], text: &str) {
     }
     for member in &mut members {
         for event in member.events_within(QUIET_PERIOD).await {
-            let expected = matches!(event, TransportEvent::Unreachable(_) | TransportEvent::Refused { .. });
+            let expected = matches!(
+                event,
+                TransportEvent::Unreachable(_) | TransportEvent::Refused { .. }
+            );
             assert!(expected, "{event:?} came after the refusal");
         }
     }
@@ -52,22 +55,34 @@ async fn same_secret_connects() {
 #[tokio::test]
 async fn different_secret_is_refused() {
     let members = pair([SAME, "another secret, alas"].map(|text| Some(secret(text)))).await;
-    refuse_each_other(members, "were given different secrets; give all nodes the same").await;
+    refuse_each_other(
+        members,
+        "were given different secrets; give all nodes the same",
+    )
+    .await;
 }
 
 #[tokio::test]
 async fn missing_secret_is_refused() {
     let members = pair([Some(secret(SAME)), None]).await;
-    refuse_each_other(members, "node 1 demands proof of a shared secret, and node 2 was given none").await;
+    refuse_each_other(
+        members,
+        "node 1 demands proof of a shared secret, and node 2 was given none",
+    )
+    .await;
 }
 
 /// Notepad and PowerShell may save text as UTF-16. Earlier versions use the raw bytes of such a file as the secret, and a rolling upgrade
 /// must work with the same file on all members.
 #[tokio::test]
 async fn utf_16_secret_file_matches_old_and_new_versions() {
-    let in_utf_16 = SAME.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();
+    let in_utf_16 = SAME
+        .encode_utf16()
+        .flat_map(u16::to_le_bytes)
+        .collect::<Vec<u8>>();
     let saved = [&[0xff, 0xfe][..], &in_utf_16].concat();
-    let file = std::env::temp_dir().join(format!("quorate-secret-in-utf-16-{}", std::process::id()));
+    let file =
+        std::env::temp_dir().join(format!("quorate-secret-in-utf-16-{}", std::process::id()));
     std::fs::write(&file, &saved).unwrap();
     let from_file = Secret::from_file(&file).unwrap();
     std::fs::remove_file(&file).unwrap();
@@ -91,7 +106,10 @@ fn hello_with_secret(me: &consensus_api::Identity, nonce: [u8; 32]) -> Vec<u8> {
 #[tokio::test]
 async fn guessed_proof_is_refused_and_nonce_is_fresh() {
     let (_reserved_port, dead_address) = dead_address();
-    let tcp = listen().await.with_peers(1, [(2, dead_address)]).with_config(config());
+    let tcp = listen()
+        .await
+        .with_peers(1, [(2, dead_address)])
+        .with_config(config());
     let mut a = Member::attach(tcp.with_secret(secret(SAME)), &identity(1));
     let me = identity(2);
     let mut nonces = Vec::new();
@@ -102,7 +120,16 @@ async fn guessed_proof_is_refused_and_nonce_is_fresh() {
         let response = raw_peer.read_frame().await.unwrap();
         assert_eq!(response.kind, HELLO);
         nonces.push(response.head[response.head.len() - 32..].to_vec());
-        raw_peer.write(&RawFrame { kind: PROOF, sequence: 1, ..RawFrame::hello(&[9; 32]) }.bytes()).await;
+        raw_peer
+            .write(
+                &RawFrame {
+                    kind: PROOF,
+                    sequence: 1,
+                    ..RawFrame::hello(&[9; 32])
+                }
+                .bytes(),
+            )
+            .await;
         let refusal = raw_peer.read_frame().await.unwrap();
         assert_eq!(
             (refusal.kind, refusal.head[0]),
@@ -120,12 +147,17 @@ async fn unauthenticated_connection_does_not_displace_peer() {
     let [mut a, mut b] = pair([SAME, SAME].map(|text| Some(secret(text)))).await;
     a.exchange_frames(&mut b).await;
     // A process that claims to be a newer incarnation of node 2 replaces neither its connection nor its incarnation.
-    let mut rogue =
-        RawPeer::dial_with_hello(a.tcp.local_addr(), &hello_with_secret(&identity(2), [7; 32])).await;
+    let mut rogue = RawPeer::dial_with_hello(
+        a.tcp.local_addr(),
+        &hello_with_secret(&identity(2), [7; 32]),
+    )
+    .await;
     assert_eq!(rogue.read_frame().await.unwrap().kind, HELLO);
     b.send(1, consensus_api::Lane::Data, &frame(b"undisturbed"));
     assert_eq!(a.frame().await, (NodeId(2), frame(b"undisturbed")));
-    rogue.write(&RawFrame::message(1, b"let me in").bytes()).await;
+    rogue
+        .write(&RawFrame::message(1, b"let me in").bytes())
+        .await;
     rogue.wait_closed().await;
     b.send(1, consensus_api::Lane::Data, &frame(b"still")); // on the connection it had
     assert_eq!(a.frame().await, (NodeId(2), frame(b"still")));

@@ -65,7 +65,10 @@ impl Source {
 
     /// Returns the size of a file that belongs to the tests as a whole.
     pub(super) fn size_as_tests(&self) -> Size {
-        Size { test_lines: self.size.product_lines + self.size.test_lines, ..Size::default() }
+        Size {
+            test_lines: self.size.product_lines + self.size.test_lines,
+            ..Size::default()
+        }
     }
 
     /// Returns the paths of the test modules that the file at `path` declares, without extensions.
@@ -74,7 +77,10 @@ impl Source {
             Some("lib" | "main" | "mod") => path.with_file_name(""),
             _ => path.with_extension(""),
         };
-        self.test_modules.iter().map(|name| directory.join(name)).collect()
+        self.test_modules
+            .iter()
+            .map(|name| directory.join(name))
+            .collect()
     }
 
     /// Counts `item`. `is_hidden` says whether an enclosing item is hidden.
@@ -94,7 +100,8 @@ impl Source {
             _ => return,
         };
         if has_attribute(attributes, "cfg", "test") {
-            self.test_lines.extend(item.span().start().line..=item.span().end().line);
+            self.test_lines
+                .extend(item.span().start().line..=item.span().end().line);
             if let Item::Mod(module) = item {
                 self.test_modules.push(module.ident.to_string());
             }
@@ -122,7 +129,9 @@ impl Source {
                         _ => continue,
                     };
                     if is_public(visibility) {
-                        self.count_definition(is_hidden || has_attribute(attributes, "doc", "hidden"));
+                        self.count_definition(
+                            is_hidden || has_attribute(attributes, "doc", "hidden"),
+                        );
                     }
                 }
             }
@@ -135,7 +144,14 @@ impl Source {
             Item::Use(export) if is_hidden && is_public(&export.vis) => {
                 self.size.hidden_items += count_names(&export.tree);
             }
-            Item::Macro(call) if call.mac.path.segments.last().is_some_and(|it| it.ident == "options") => {
+            Item::Macro(call)
+                if call
+                    .mac
+                    .path
+                    .segments
+                    .last()
+                    .is_some_and(|it| it.ident == "options") =>
+            {
                 self.size.options += count_options(call.mac.tokens.clone());
             }
             _ => {}
@@ -157,7 +173,9 @@ fn is_public(visibility: &Visibility) -> bool {
 
 /// Returns whether `attributes` contain `#[name(argument)]`.
 fn has_attribute(attributes: &[Attribute], name: &str, argument: &str) -> bool {
-    let mut lists = attributes.iter().filter_map(|attribute| attribute.meta.require_list().ok());
+    let mut lists = attributes
+        .iter()
+        .filter_map(|attribute| attribute.meta.require_list().ok());
     lists.any(|list| list.path.is_ident(name) && list.tokens.to_string() == argument)
 }
 
@@ -174,7 +192,8 @@ fn count_options(call: TokenStream) -> usize {
     let mut options = 0;
     for tree in call {
         if let TokenTree::Group(fields) = tree {
-            let is_keyword = |token: &TokenTree| matches!(token, TokenTree::Ident(word) if word == "in");
+            let is_keyword =
+                |token: &TokenTree| matches!(token, TokenTree::Ident(word) if word == "in");
             options += fields.stream().into_iter().filter(is_keyword).count();
         }
     }
@@ -225,6 +244,9 @@ mod fixtures;
     fn test_module_path_follows_declaring_file() {
         let source = Source::parse(FILE).unwrap();
         assert_eq!(source.test_modules("src/lib.rs".into()), ["src/fixtures"]);
-        assert_eq!(source.test_modules("src/log.rs".into()), ["src/log/fixtures"]);
+        assert_eq!(
+            source.test_modules("src/log.rs".into()),
+            ["src/log/fixtures"]
+        );
     }
 }

@@ -52,8 +52,11 @@ impl Drop for Member {
 }
 
 async fn serve(id: u64, options: Options) -> Result<(), Failure> {
-    let node =
-        |(id, pair): (u64, &[String])| Node { id, addr_raft: pair[0].clone(), addr_api: pair[1].clone() };
+    let node = |(id, pair): (u64, &[String])| Node {
+        id,
+        addr_raft: pair[0].clone(),
+        addr_api: pair[1].clone(),
+    };
     let _node = hiqlite::start_node(NodeConfig {
         node_id: id,
         nodes: (1..).zip(options.addresses.chunks(2)).map(node).collect(),
@@ -75,7 +78,9 @@ async fn connect(addresses: &[String]) -> Result<Client, Failure> {
     let deadline = Instant::now() + Duration::from_secs(300);
     while Instant::now() < deadline {
         let nodes = addresses.iter().skip(1).step_by(2).cloned().collect();
-        if let Ok(client) = Client::remote(nodes, false, false, SECRET.to_owned(), false, None).await {
+        if let Ok(client) =
+            Client::remote(nodes, false, false, SECRET.to_owned(), false, None).await
+        {
             while Instant::now() < deadline {
                 if client
                     .metrics_db()
@@ -94,8 +99,13 @@ async fn connect(addresses: &[String]) -> Result<Client, Failure> {
 
 async fn measure(options: Options) -> Result<(), Failure> {
     // hiqlite's remote client panics without a provider, even if it uses no TLS.
-    #[allow(deprecated, reason = "hiqlite needs a provider, and this benchmark uses no TLS")]
-    rustls::crypto::ring::default_provider().install_default().map_err(|_| "rustls has a provider")?;
+    #[allow(
+        deprecated,
+        reason = "hiqlite needs a provider, and this benchmark uses no TLS"
+    )]
+    rustls::crypto::ring::default_provider()
+        .install_default()
+        .map_err(|_| "rustls has a provider")?;
     let directory = tempfile::tempdir_in(&options.directory)?;
     let data = |id: u64| directory.path().join(id.to_string());
     let file = |id| data(id).join("state_machine/db/hiqlite.db");
@@ -107,14 +117,29 @@ async fn measure(options: Options) -> Result<(), Failure> {
         }
         File::open(file(id))?.sync_all()?;
     }
-    let listeners = (0..6).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
-    let addresses = listeners.into_iter().map(|listener| Ok(listener.local_addr()?.to_string()));
+    let listeners = (0..6)
+        .map(|_| TcpListener::bind("127.0.0.1:0"))
+        .collect::<Result<Vec<_>, _>>()?;
+    let addresses = listeners
+        .into_iter()
+        .map(|listener| Ok(listener.local_addr()?.to_string()));
     let addresses = addresses.collect::<Result<Vec<_>, Failure>>()?;
     let mut members = Vec::new();
     for id in 1..=3 {
         let mut program = Command::new(std::env::current_exe()?);
-        program.args(["--member", &id.to_string(), "--addresses", &addresses.join(",")]);
-        program.args(["--snapshot-every", &options.snapshot_every.to_string(), "--directory"]).arg(data(id));
+        program.args([
+            "--member",
+            &id.to_string(),
+            "--addresses",
+            &addresses.join(","),
+        ]);
+        program
+            .args([
+                "--snapshot-every",
+                &options.snapshot_every.to_string(),
+                "--directory",
+            ])
+            .arg(data(id));
         members.push(Member(program.stdout(std::io::stderr()).spawn()?));
     }
     let mut clients = Vec::new();
@@ -122,11 +147,16 @@ async fn measure(options: Options) -> Result<(), Failure> {
         clients.push(connect(&addresses).await?);
     }
     let transaction = move |id: usize| {
-        let (client, account) =
-            (clients[id].clone(), Param::Integer(accounts::random_account(options.mebibytes)));
+        let (client, account) = (
+            clients[id].clone(),
+            Param::Integer(accounts::random_account(options.mebibytes)),
+        );
         async move {
             let row = vec![account.clone(), Param::Text(accounts::note())];
-            for changed in client.txn([(accounts::UPDATE, vec![account]), (accounts::INSERT, row)]).await? {
+            for changed in client
+                .txn([(accounts::UPDATE, vec![account]), (accounts::INSERT, row)])
+                .await?
+            {
                 if changed? != 1 {
                     return Err(Failure::from("a statement did not change 1 row"));
                 }
@@ -134,8 +164,13 @@ async fn measure(options: Options) -> Result<(), Failure> {
             Ok(())
         }
     };
-    let outcome =
-        closed_loop(accounts::CLIENTS, Duration::from_secs_f64(options.seconds), 1, transaction).await?;
+    let outcome = closed_loop(
+        accounts::CLIENTS,
+        Duration::from_secs_f64(options.seconds),
+        1,
+        transaction,
+    )
+    .await?;
     println!(
         "{:.0} transactions/s, with a p99 latency of {:.1} ms",
         outcome.per_second,

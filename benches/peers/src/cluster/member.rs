@@ -40,7 +40,11 @@ pub(super) enum Request {
     /// Responds at once, and takes a snapshot after this time.
     SnapshotAfter(Duration),
     /// Runs an open loop, and responds with the step as JSON.
-    Step { rate: u32, warm_up: Duration, duration: Duration },
+    Step {
+        rate: u32,
+        warm_up: Duration,
+        duration: Duration,
+    },
     /// Waits for the requested snapshots, and responds with the digest of the local state.
     Digest,
 }
@@ -67,14 +71,21 @@ pub(super) trait Member: Clone + Send + Sync + 'static {
 /// Runs a member until its standard input ends. `arguments` holds its `Setup` as JSON.
 pub fn run(arguments: &[String]) -> Result<(), Failure> {
     let setup: Setup = serde_json::from_str(arguments.first().ok_or("a member needs its setup")?)?;
-    let mut runtime =
-        if setup.threads > 1 { Builder::new_multi_thread() } else { Builder::new_current_thread() };
-    runtime.worker_threads(setup.threads.max(1)).enable_all().build()?.block_on(async {
-        match setup.system {
-            System::Quorate => serve(ours::start(&setup).await?).await,
-            System::Openraft => serve(openraft::start(&setup).await?).await,
-        }
-    })
+    let mut runtime = if setup.threads > 1 {
+        Builder::new_multi_thread()
+    } else {
+        Builder::new_current_thread()
+    };
+    runtime
+        .worker_threads(setup.threads.max(1))
+        .enable_all()
+        .build()?
+        .block_on(async {
+            match setup.system {
+                System::Quorate => serve(ours::start(&setup).await?).await,
+                System::Openraft => serve(openraft::start(&setup).await?).await,
+            }
+        })
 }
 
 async fn serve(member: impl Member) -> Result<(), Failure> {
@@ -100,13 +111,20 @@ async fn serve(member: impl Member) -> Result<(), Failure> {
                 });
                 respond("started");
             }
-            Request::Step { rate, warm_up, duration } => {
+            Request::Step {
+                rate,
+                warm_up,
+                duration,
+            } => {
                 let mut load = OpenLoop::new(duration);
-                (load.warm_up, load.timeout, load.in_flight_max) = (warm_up, Duration::from_secs(2), 1 << 17);
+                (load.warm_up, load.timeout, load.in_flight_max) =
+                    (warm_up, Duration::from_secs(2), 1 << 17);
                 let mut number = 0_u64;
                 let write = || {
                     number += 1;
-                    member.clone().write(number.to_le_bytes().repeat(COMMAND_BYTES / 8).into())
+                    member
+                        .clone()
+                        .write(number.to_le_bytes().repeat(COMMAND_BYTES / 8).into())
                 };
                 respond(serde_json::to_string(&load.run(rate, write).await?)?);
             }

@@ -120,15 +120,29 @@ fn measure(round_trip_ms: f64, options: &Options) -> Result<Report, Failure> {
     print_baselines(&network, directory.path(), duration / 2)?;
 
     let start = |system: &System| Cluster::start(*system, &network, directory.path(), options);
-    let mut clusters = options.only.iter().map(start).collect::<Result<Vec<_>, _>>()?;
-    let series = options.only.iter().map(|system| Series::new(system.name())).collect();
+    let mut clusters = options
+        .only
+        .iter()
+        .map(start)
+        .collect::<Result<Vec<_>, _>>()?;
+    let series = options
+        .only
+        .iter()
+        .map(|system| Series::new(system.name()))
+        .collect();
     let mut report = Report::new(title, bound, series);
     let ladder = Ladder::of(options.rates.iter().copied(), bound).bisections(options.bisections);
-    while report.series.iter().any(|series| ladder.next_rate(series).is_some()) {
+    while report
+        .series
+        .iter()
+        .any(|series| ladder.next_rate(series).is_some())
+    {
         for (cluster, series) in clusters.iter_mut().zip(&mut report.series) {
             if let Some(rate) = ladder.next_rate(series) {
                 let step = cluster.step(rate, warm_up, duration);
-                series.steps.push(step.map_err(|error| format!("{} at {rate}/s: {error}", series.name))?);
+                series
+                    .steps
+                    .push(step.map_err(|error| format!("{} at {rate}/s: {error}", series.name))?);
             }
         }
     }
@@ -143,7 +157,10 @@ fn print_baselines(network: &Network, directory: &Path, time: Duration) -> Resul
         round_trips.record(network.round_trip(0, 1)?);
     }
     let syncs = sync_latency(directory, MEMBERS, time)?;
-    for (name, latency) in [("Bare round trip", round_trips), ("Bare sync, 3 files at once", syncs)] {
+    for (name, latency) in [
+        ("Bare round trip", round_trips),
+        ("Bare sync, 3 files at once", syncs),
+    ] {
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| latency.ms_at(quantile));
         println!(
             "* {name}: p50 {p50:.2} ms, p99 {p99:.2} ms, p99.9 {p999:.2} ms; {} samples",
@@ -189,7 +206,11 @@ impl Cluster {
     fn leader(&mut self) -> Result<&mut Process, Failure> {
         let begin = Instant::now();
         while begin.elapsed() < SETTLE_TIMEOUT {
-            if let Some(leader) = self.ask_all(&Request::WriteIfLeader)?.iter().position(|it| it == "true") {
+            if let Some(leader) = self
+                .ask_all(&Request::WriteIfLeader)?
+                .iter()
+                .position(|it| it == "true")
+            {
                 return Ok(&mut self.0[leader]);
             }
             sleep(POLL_INTERVAL);
@@ -215,12 +236,19 @@ impl Cluster {
 
     fn step(&mut self, rate: u32, warm_up: Duration, duration: Duration) -> Result<Step, Failure> {
         self.ask_all(&Request::SnapshotAfter(warm_up + duration / 2))?;
-        let step = serde_json::from_str(&self.leader()?.ask(Request::Step { rate, warm_up, duration })?)?;
+        let step = serde_json::from_str(&self.leader()?.ask(Request::Step {
+            rate,
+            warm_up,
+            duration,
+        })?)?;
         self.settle()?;
         Ok(step)
     }
 
     fn ask_all(&mut self, request: &Request) -> Result<Vec<String>, Failure> {
-        self.0.iter_mut().map(|member| member.ask(request)).collect()
+        self.0
+            .iter_mut()
+            .map(|member| member.ask(request))
+            .collect()
     }
 }

@@ -2,7 +2,9 @@
 
 use bytes::Bytes;
 use quorate::machine::Raw;
-use quorate::{ApplyContext, FileLog, Index, Node, Raft, ReadLevel, StateMachine, Tcp, snapshot_with_serde};
+use quorate::{
+    ApplyContext, FileLog, Index, Node, Raft, ReadLevel, StateMachine, Tcp, snapshot_with_serde,
+};
 
 use super::member::{Member, Setup};
 use super::table::Table;
@@ -20,11 +22,20 @@ impl StateMachine for Table {
 }
 
 pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
-    let peers: Vec<_> = setup.addresses.iter().map(|(id, address)| (*id, address.to_string())).collect();
-    let builder = Node::builder("bench", setup.id, setup.addresses.keys().copied(), Table::default())
-        .storage(FileLog::open(&setup.directory)?)
-        .transport(Tcp::bind(setup.id, &peers).await?)
-        .engine::<Raft>();
+    let peers: Vec<_> = setup
+        .addresses
+        .iter()
+        .map(|(id, address)| (*id, address.to_string()))
+        .collect();
+    let builder = Node::builder(
+        "bench",
+        setup.id,
+        setup.addresses.keys().copied(),
+        Table::default(),
+    )
+    .storage(FileLog::open(&setup.directory)?)
+    .transport(Tcp::bind(setup.id, &peers).await?)
+    .engine::<Raft>();
     Ok(builder.start()?)
 }
 
@@ -42,6 +53,8 @@ impl Member for Node<Table> {
     }
 
     async fn digest(&self) -> Result<(u64, u32), Failure> {
-        Ok(self.read_at(ReadLevel::AtLeast(Index::ZERO), Table::digest).await?)
+        Ok(self
+            .read_at(ReadLevel::AtLeast(Index::ZERO), Table::digest)
+            .await?)
     }
 }

@@ -15,15 +15,20 @@ pub(super) struct Table {
 
 impl Default for Table {
     fn default() -> Self {
-        Self { commands: 0, slots: vec![0; SLOTS * COMMAND_BYTES] }
+        Self {
+            commands: 0,
+            slots: vec![0; SLOTS * COMMAND_BYTES],
+        }
     }
 }
 
 impl Table {
     /// Stores the first [`COMMAND_BYTES`] of `command`.
     pub(super) fn store(&mut self, command: &[u8]) {
-        let (offset, len) =
-            (self.commands as usize % SLOTS * COMMAND_BYTES, command.len().min(COMMAND_BYTES));
+        let (offset, len) = (
+            self.commands as usize % SLOTS * COMMAND_BYTES,
+            command.len().min(COMMAND_BYTES),
+        );
         self.slots[offset..offset + len].copy_from_slice(&command[..len]);
         self.commands += 1;
     }

@@ -72,7 +72,9 @@ impl Tally {
         let missing = ENTRIES.saturating_sub(found.len() as u64);
         self.lost += u64::from(missing > 0);
         self.lost_entries += missing;
-        let altered = (0..ENTRIES).zip(&found).any(|(index, found)| payload(index) != *found);
+        let altered = (0..ENTRIES)
+            .zip(&found)
+            .any(|(index, found)| payload(index) != *found);
         self.altered += u64::from(altered || found.len() as u64 > ENTRIES);
         self.intact += u64::from(missing == 0 && !altered);
     }
@@ -114,19 +116,37 @@ fn extents(dir: &Path) -> Result<Vec<Extent>, Failure> {
     let mut found = Vec::new();
     for file in fs::read_dir(dir)? {
         let path = file?.path();
-        let bytes = if path.is_file() { fs::read(&path)? } else { Vec::new() };
+        let bytes = if path.is_file() {
+            fs::read(&path)?
+        } else {
+            Vec::new()
+        };
         let find = |index| {
             let wanted = payload(index);
-            bytes.windows(wanted.len()).position(|found| found == wanted).map(|at| (at, at + wanted.len()))
+            bytes
+                .windows(wanted.len())
+                .position(|found| found == wanted)
+                .map(|at| (at, at + wanted.len()))
         };
         let ranges: Vec<_> = (0..ENTRIES).filter_map(find).collect();
-        let (begin, end) = (ranges.iter().map(|it| it.0).min(), ranges.iter().map(|it| it.1).max());
+        let (begin, end) = (
+            ranges.iter().map(|it| it.0).min(),
+            ranges.iter().map(|it| it.1).max(),
+        );
         if let (Some(begin), Some(end), Some(name)) = (begin, end, path.file_name()) {
-            found.push(Extent { name: name.into(), begin: begin as u64, end: end as u64 });
+            found.push(Extent {
+                name: name.into(),
+                begin: begin as u64,
+                end: end as u64,
+            });
         }
     }
     found.sort_by(|one, other| one.name.cmp(&other.name));
-    if found.is_empty() { Err("no file holds the entries".into()) } else { Ok(found) }
+    if found.is_empty() {
+        Err("no file holds the entries".into())
+    } else {
+        Ok(found)
+    }
 }
 
 /// Runs all trials on one log. Returns a tally for each kind of damage, and the number of files that held entries.
@@ -143,7 +163,11 @@ fn tallies<L: Log>(open: Open<L>, step: u64) -> Result<([Tally; 3], usize), Fail
     let extents = extents(&original)?;
     let mut tallies = <[Tally; 3]>::default();
     for ((damage, _), tally) in Damage::ALL.iter().zip(&mut tallies) {
-        let step = if matches!(damage, Damage::ZeroedSector) { SECTOR } else { step };
+        let step = if matches!(damage, Damage::ZeroedSector) {
+            SECTOR
+        } else {
+            step
+        };
         for Extent { name, begin, end } in &extents {
             for offset in (*begin..*end).step_by(usize::try_from(step)?) {
                 let dir = root.path().join("trial");
@@ -157,12 +181,21 @@ fn tallies<L: Log>(open: Open<L>, step: u64) -> Result<([Tally; 3], usize), Fail
     Ok((tallies, extents.len()))
 }
 
-type Contestant = (&'static str, fn(u64) -> Result<([Tally; 3], usize), Failure>);
+type Contestant = (
+    &'static str,
+    fn(u64) -> Result<([Tally; 3], usize), Failure>,
+);
 const CONTESTANTS: [Contestant; 4] = [
-    ("raft-engine 0.4.2, as by default", |step| tallies(raft_engine::open_small, step)),
-    ("raft-engine 0.4.2, absolute consistency", |step| tallies(raft_engine::open_strict, step)),
+    ("raft-engine 0.4.2, as by default", |step| {
+        tallies(raft_engine::open_small, step)
+    }),
+    ("raft-engine 0.4.2, absolute consistency", |step| {
+        tallies(raft_engine::open_strict, step)
+    }),
     ("okaywal 0.3.1", |step| tallies(okaywal::open, step)),
-    ("quorate storage-file", |step| tallies(ours::open_small, step)),
+    ("quorate storage-file", |step| {
+        tallies(ours::open_small, step)
+    }),
 ];
 
 /// Prints the outcomes for each log. The trials flip a bit and truncate at every `step`-th byte, and zero every sector.
@@ -179,7 +212,14 @@ pub fn table(step: u64) -> Result<(), Failure> {
     for (name, tallies) in CONTESTANTS {
         let (tallies, files) = tallies(step.max(1)).map_err(|error| format!("{name}: {error}"))?;
         for ((_, damage), tally) in Damage::ALL.iter().zip(tallies) {
-            let Tally { trials, intact, refused, lost, lost_entries, altered } = tally;
+            let Tally {
+                trials,
+                intact,
+                refused,
+                lost,
+                lost_entries,
+                altered,
+            } = tally;
             println!(
                 "| {name} | {files} | {damage} | {trials} | {intact} | {refused} | {lost} ({lost_entries}) | {altered} |"
             );

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, Identity, Incarnation, Index,
-    LogReader, LogStorage, LogTime, NodeId, Op, ProposalId, StoreId, WriteSeq,
+    Batch, ClusterName, Commands, EngineName, Entry, EntryKind, Generation, Identity, Incarnation,
+    Index, LogReader, LogStorage, LogTime, NodeId, Op, ProposalId, StoreId, WriteSeq,
 };
 use futures::executor::block_on;
 use storage_file::disk::RealFolder;
@@ -42,10 +42,22 @@ pub fn open_small(dir: &Path) -> Opened<Wal> {
             return Err(format!("{next} cannot be read").into());
         }
         for entry in entries {
-            found.push(entry.commands().next().ok_or("every entry holds a command")??);
+            found.push(
+                entry
+                    .commands()
+                    .next()
+                    .ok_or("every entry holds a command")??,
+            );
         }
     }
-    Ok((Wal { log, seq: WriteSeq(0), last: last.0 }, found))
+    Ok((
+        Wal {
+            log,
+            seq: WriteSeq(0),
+            last: last.0,
+        },
+        found,
+    ))
 }
 
 impl Log for Wal {
@@ -58,12 +70,25 @@ impl Log for Wal {
     }
 
     fn batch(&mut self, bodies: &[Bytes]) -> Result<Batch, Failure> {
-        let generation = Generation { round: 1, node: NodeId(1) };
+        let generation = Generation {
+            round: 1,
+            node: NodeId(1),
+        };
         let mut batch = Batch::new();
         for body in bodies {
             self.last += 1;
-            let proposal = ProposalId { node: NodeId(1), incarnation: Incarnation(7), sequence: self.last };
-            let mut entry = Entry::new(EntryKind::Commands, 1, proposal, LogTime::ZERO, body.clone());
+            let proposal = ProposalId {
+                node: NodeId(1),
+                incarnation: Incarnation(7),
+                sequence: self.last,
+            };
+            let mut entry = Entry::new(
+                EntryKind::Commands,
+                1,
+                proposal,
+                LogTime::ZERO,
+                body.clone(),
+            );
             entry.index = Index(self.last);
             entry.generation = generation;
             batch.push(Op::Put(entry));

@@ -30,7 +30,10 @@ pub struct Engine {
 
 fn open_with(dir: &Path, change: impl FnOnce(&mut Config)) -> Opened<Engine> {
     let mut config = Config {
-        dir: dir.to_str().ok_or("the path of the directory is not UTF-8")?.to_owned(),
+        dir: dir
+            .to_str()
+            .ok_or("the path of the directory is not UTF-8")?
+            .to_owned(),
         batch_compression_threshold: ReadableSize(0),
         ..Config::default()
     };
@@ -42,7 +45,14 @@ fn open_with(dir: &Path, change: impl FnOnce(&mut Config)) -> Opened<Engine> {
     }
     let last = entries.last().map_or(0, |entry| entry.index);
     let found = entries.into_iter().map(|entry| entry.data).collect();
-    Ok((Engine { inner, batch: LogBatch::default(), last }, found))
+    Ok((
+        Engine {
+            inner,
+            batch: LogBatch::default(),
+            last,
+        },
+        found,
+    ))
 }
 
 /// Opens a log with small files, for the benchmark that corrupts the files and checks for silently lost entries.
@@ -62,7 +72,11 @@ impl Log for Engine {
     type Batch = Vec<Entry>;
 
     fn batch(&mut self, bodies: &[Bytes]) -> Result<Self::Batch, Failure> {
-        let entry = |(index, body): (u64, &Bytes)| Entry { index, data: body.clone(), ..Entry::default() };
+        let entry = |(index, body): (u64, &Bytes)| Entry {
+            index,
+            data: body.clone(),
+            ..Entry::default()
+        };
         let entries = (self.last + 1..).zip(bodies).map(entry).collect();
         self.last += bodies.len() as u64;
         Ok(entries)

@@ -30,7 +30,11 @@ fn operators() -> ClientAccess {
 }
 
 fn reply_frame(outcome: Result<(), Error>) -> Bytes {
-    wire::encode_reply(NUMBER, &(None, outcome.map(|()| Reply::Query(Bytes::new()))), "")
+    wire::encode_reply(
+        NUMBER,
+        &(None, outcome.map(|()| Reply::Query(Bytes::new()))),
+        "",
+    )
 }
 
 /// Accepts an admin client and completes the handshake.
@@ -38,14 +42,19 @@ async fn accept_admin(member: &TcpListener) -> Socket<ByteStream> {
     let (stream, _) = member.accept().await.unwrap();
     enable_keepalive(&stream);
     let mut socket = Socket::Plain(ByteStream::new(stream));
-    server_handshake(&mut socket, "trees", &operators(), |_| Ok(())).await.unwrap().unwrap();
+    server_handshake(&mut socket, "trees", &operators(), |_| Ok(()))
+        .await
+        .unwrap()
+        .unwrap();
     socket
 }
 
 /// Accepts an admin client, completes the handshake, and reads its first call.
 async fn accept_call(member: &TcpListener) -> Socket<ByteStream> {
     let mut socket = accept_admin(member).await;
-    read_frame(&mut socket, CHUNK_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
+    read_frame(&mut socket, CHUNK_BYTES_MAX + OVERHEAD_BYTES)
+        .await
+        .unwrap();
     socket
 }
 
@@ -65,28 +74,44 @@ async fn backup_connection_has_keepalive_but_no_user_timeout() {
 
 #[tokio::test]
 async fn restore_without_end_marker_fails() {
-    let listener = RestoreListener::open(ANY, "trees", operators()).await.unwrap();
+    let listener = RestoreListener::open(ANY, "trees", operators())
+        .await
+        .unwrap();
     let admin = AdminClient::remote("", [listener.local_addr().to_string()], None);
     let mut read = Vec::new();
     let restoring = listener.restore(async |mut backup| {
         let mut bytes = Vec::new();
         let outcome = backup.read_to_end(&mut bytes).await;
         read.push((bytes, outcome.as_ref().err().map(io::Error::kind)));
-        outcome.map(drop).map_err(|error| BackupError::Io { bytes: 0, source: Arc::new(error) })
+        outcome.map(drop).map_err(|error| BackupError::Io {
+            bytes: 0,
+            source: Arc::new(error),
+        })
     });
     let sending = async {
         assert_eq!(admin.awaits_backup().await, Ok(true));
         let (address, remote) = &admin.members[0];
-        let mut connection = StreamingCall::begin(address, remote, AdminCall::Restore).await.unwrap();
-        assert!(matches!(connection.next().await, Ok(Frame::Reply((_, Ok(_))))));
+        let mut connection = StreamingCall::begin(address, remote, AdminCall::Restore)
+            .await
+            .unwrap();
+        assert!(matches!(
+            connection.next().await,
+            Ok(Frame::Reply((_, Ok(_))))
+        ));
         // All data arrives, but the empty chunk that marks the end does not.
-        connection.send(&wire::encode_chunk(NUMBER, b"a backup")).await.unwrap();
+        connection
+            .send(&wire::encode_chunk(NUMBER, b"a backup"))
+            .await
+            .unwrap();
         drop(connection);
         admin.restore(&b"a backup"[..]).await.unwrap();
     };
     join!(restoring, sending);
     let broken = Some(io::ErrorKind::UnexpectedEof);
-    assert_eq!(read, [(b"a backup".to_vec(), broken), (b"a backup".to_vec(), None)]);
+    assert_eq!(
+        read,
+        [(b"a backup".to_vec(), broken), (b"a backup".to_vec(), None)]
+    );
 }
 
 #[tokio::test]
@@ -98,11 +123,17 @@ async fn restore_disconnect_is_unknown_only_after_last_chunk() {
             let mut stream = accept_call(&node).await;
             stream.write_all(&reply_frame(Ok(()))).await.unwrap();
             for _ in 0..frames {
-                read_frame(&mut stream, CHUNK_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
+                read_frame(&mut stream, CHUNK_BYTES_MAX + OVERHEAD_BYTES)
+                    .await
+                    .unwrap();
             }
         };
         // If the node reads nothing, the backup must exceed the socket buffers.
-        let backup = if frames == 0 { vec![0; 64 << 20] } else { vec![0; 10] };
+        let backup = if frames == 0 {
+            vec![0; 64 << 20]
+        } else {
+            vec![0; 10]
+        };
         let (restored, ()) = join!(admin.restore(&*backup), breaking);
         assert_eq!(restored.unwrap_err().may_have_happened(), may_have_begun);
     }
@@ -110,8 +141,13 @@ async fn restore_disconnect_is_unknown_only_after_last_chunk() {
 
 #[tokio::test]
 async fn backup_hung_member_is_skipped() {
-    let members = [TcpListener::bind(ANY).await.unwrap(), TcpListener::bind(ANY).await.unwrap()];
-    let addresses = members.each_ref().map(|member| member.local_addr().unwrap().to_string());
+    let members = [
+        TcpListener::bind(ANY).await.unwrap(),
+        TcpListener::bind(ANY).await.unwrap(),
+    ];
+    let addresses = members
+        .each_ref()
+        .map(|member| member.local_addr().unwrap().to_string());
     let admin = AdminClient::remote("", addresses, None);
     let serving = async {
         let _frozen = accept_call(&members[0]).await;
@@ -119,11 +155,22 @@ async fn backup_hung_member_is_skipped() {
         tokio::time::pause();
         tokio::time::advance(IDLE_TIMEOUT).await;
         tokio::time::resume();
-        let refusal = Err(Error::Refused { reason: "refused by the second member".to_owned() });
-        accept_call(&members[1]).await.write_all(&reply_frame(refusal)).await.unwrap();
+        let refusal = Err(Error::Refused {
+            reason: "refused by the second member".to_owned(),
+        });
+        accept_call(&members[1])
+            .await
+            .write_all(&reply_frame(refusal))
+            .await
+            .unwrap();
     };
     let (refused, ()) = join!(admin.backup(Vec::new()), serving);
-    assert!(refused.unwrap_err().to_string().contains("refused by the second member"));
+    assert!(
+        refused
+            .unwrap_err()
+            .to_string()
+            .contains("refused by the second member")
+    );
 }
 
 #[tokio::test]
@@ -132,12 +179,18 @@ async fn unreachable_member_does_not_hide_error_of_running_member() {
     // Bound, but not listening.
     let down = tokio::net::TcpSocket::new_v4().unwrap();
     down.bind(ANY.parse().unwrap()).unwrap();
-    let addresses = [running.local_addr(), down.local_addr()].map(|address| address.unwrap().to_string());
+    let addresses =
+        [running.local_addr(), down.local_addr()].map(|address| address.unwrap().to_string());
     let admin = AdminClient::remote("", addresses, None);
-    let lagging = Error::Lagging { waited: Duration::ZERO };
+    let lagging = Error::Lagging {
+        waited: Duration::ZERO,
+    };
     let respond = async || {
         let mut socket = accept_call(&running).await;
-        socket.write_all(&reply_frame(Err(lagging.clone()))).await.unwrap();
+        socket
+            .write_all(&reply_frame(Err(lagging.clone())))
+            .await
+            .unwrap();
         socket
     };
     let (backup, _socket) = join!(admin.backup(Vec::new()), respond());
@@ -154,7 +207,11 @@ async fn restore_hung_node_times_out() {
     for (is_ready, frames, text) in [
         (false, 0, "it has sent nothing for 30 s"),
         (true, 1, "lacks a part of the backup: it hangs"),
-        (true, 2, "was sent the whole backup, and has not responded for 30 s"),
+        (
+            true,
+            2,
+            "was sent the whole backup, and has not responded for 30 s",
+        ),
     ] {
         let freezing = async {
             let mut stream = accept_call(&node).await;
@@ -162,7 +219,9 @@ async fn restore_hung_node_times_out() {
                 stream.write_all(&reply_frame(Ok(()))).await.unwrap();
             }
             for _ in 0..frames {
-                read_frame(&mut stream, CHUNK_BYTES_MAX + OVERHEAD_BYTES).await.unwrap();
+                read_frame(&mut stream, CHUNK_BYTES_MAX + OVERHEAD_BYTES)
+                    .await
+                    .unwrap();
             }
             tokio::time::pause();
             tokio::time::advance(IDLE_TIMEOUT).await;
@@ -170,7 +229,11 @@ async fn restore_hung_node_times_out() {
             stream
         };
         // If the node reads only a part, the backup must exceed the socket buffers.
-        let backup = if frames == 1 { vec![0; 64 << 20] } else { vec![0; 10] };
+        let backup = if frames == 1 {
+            vec![0; 64 << 20]
+        } else {
+            vec![0; 10]
+        };
         let (restored, _frozen) = join!(admin.restore(&*backup), freezing);
         let refused = restored.unwrap_err();
         assert!(refused.to_string().contains(text), "{refused}");
@@ -180,7 +243,9 @@ async fn restore_hung_node_times_out() {
 
 #[tokio::test]
 async fn restore_slow_node_sends_heartbeats() {
-    let listener = RestoreListener::open(ANY, "trees", operators()).await.unwrap();
+    let listener = RestoreListener::open(ANY, "trees", operators())
+        .await
+        .unwrap();
     let admin = AdminClient::remote("", [listener.local_addr().to_string()], None);
     let (begun, done, mut restores) = (Notify::new(), Notify::new(), 0);
     let restoring = listener.restore(async |mut backup| {
@@ -206,7 +271,14 @@ async fn restore_slow_node_sends_heartbeats() {
     // The second upload waits for the first.
     let (first, second) = (admin.restore(&b"one"[..]), admin.restore(&b"another"[..]));
     let ((), first, second, ()) = join!(restoring, first, second, passing);
-    assert_eq!([&first, &second].map(Result::is_ok).iter().filter(|is_ok| **is_ok).count(), 1);
+    assert_eq!(
+        [&first, &second]
+            .map(Result::is_ok)
+            .iter()
+            .filter(|is_ok| **is_ok)
+            .count(),
+        1
+    );
     let refused = first.and(second).unwrap_err().to_string();
     assert!(refused.contains("this is not a backup"), "{refused}");
 }

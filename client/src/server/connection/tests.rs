@@ -9,8 +9,14 @@ use super::*;
 /// Writes 2 frames, the first with the reservation `first`, to a client that starts reading after `pause`. Returns the received text.
 async fn received_after_a_pause(first: Reservation, pause: Duration) -> String {
     let (config, (replies, queue)) = (ClientListenerConfig::default(), mpsc::channel(2));
-    replies.send((Bytes::from_static(b"first,"), first)).await.unwrap();
-    replies.send((Bytes::from_static(b"answer"), Reservation::Nothing)).await.unwrap();
+    replies
+        .send((Bytes::from_static(b"first,"), first))
+        .await
+        .unwrap();
+    replies
+        .send((Bytes::from_static(b"answer"), Reservation::Nothing))
+        .await
+        .unwrap();
     drop(replies);
     let (to, mut from) = duplex(b"first,".len());
     let reading = async {
@@ -26,8 +32,14 @@ async fn received_after_a_pause(first: Reservation, pause: Duration) -> String {
 async fn slow_backup_reader_still_gets_final_reply() {
     let pause = ClientListenerConfig::default().frame_max * 2;
     let permit = Arc::new(Semaphore::new(1)).acquire_owned().await.unwrap();
-    assert_eq!(received_after_a_pause(Reservation::Chunk(permit), pause).await, "first,answer");
-    assert_eq!(received_after_a_pause(Reservation::Nothing, pause).await, "first,");
+    assert_eq!(
+        received_after_a_pause(Reservation::Chunk(permit), pause).await,
+        "first,answer"
+    );
+    assert_eq!(
+        received_after_a_pause(Reservation::Nothing, pause).await,
+        "first,"
+    );
 }
 
 #[test]
@@ -35,6 +47,9 @@ fn panicked_write_has_unknown_outcome() {
     for is_read_only in [false, true] {
         let (frame, _) = after_panic(7, is_read_only);
         let (number, (_, reply), _) = wire::decode_reply(frame.slice(HEADER_BYTES..)).unwrap();
-        assert_eq!((number, reply.unwrap_err().may_have_happened()), (7, !is_read_only));
+        assert_eq!(
+            (number, reply.unwrap_err().may_have_happened()),
+            (7, !is_read_only)
+        );
     }
 }

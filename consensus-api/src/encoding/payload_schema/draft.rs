@@ -75,7 +75,9 @@ impl Draft {
         for (rule, sequence) in self.open.drain(..).filter(|_| !is_complete) {
             self.rules[rule][sequence].push(Part::Unknown);
         }
-        self.enums.iter_mut().for_each(|enumeration| enumeration.is_open = false);
+        self.enums
+            .iter_mut()
+            .for_each(|enumeration| enumeration.is_open = false);
         self.enclosing_structs.clear();
     }
 
@@ -102,13 +104,22 @@ impl Draft {
         is_recording: bool,
         seen_in: Option<(usize, usize)>,
     ) -> Option<usize> {
-        let found = self.enums.iter().position(|enumeration| enumeration.name == name);
+        let found = self
+            .enums
+            .iter()
+            .position(|enumeration| enumeration.name == name);
         if found.is_some() || !is_recording {
             return found;
         }
         let rule = self.rules.len();
         self.rules.push(Vec::new());
-        self.enums.push(Enum { name, rule, seen_in, is_open: false, is_given_up: false });
+        self.enums.push(Enum {
+            name,
+            rule,
+            seen_in,
+            is_open: false,
+            is_given_up: false,
+        });
         Some(self.enums.len() - 1)
     }
 

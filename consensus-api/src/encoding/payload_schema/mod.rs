@@ -90,19 +90,26 @@ impl PayloadSchema {
 
     /// Returns a checksum that is equal for equal schemas, and 0 for the unknown schema.
     pub fn digest(&self) -> u32 {
-        if self.is_known() { crc32c::crc32c(&self.encode()).max(1) } else { 0 }
+        if self.is_known() {
+            crc32c::crc32c(&self.encode()).max(1)
+        } else {
+            0
+        }
     }
 
     /// Returns whether at least the first part of the schema is known.
     pub fn is_known(&self) -> bool {
-        self.rule(0).is_some_and(|value| value[0].first() != Some(&Part::Unknown))
+        self.rule(0)
+            .is_some_and(|value| value[0].first() != Some(&Part::Unknown))
     }
 
     /// Returns which values a program with this schema can decode, of the values written by a program with the schema `other`.
     pub fn reads(&self, other: &Self) -> Reads {
         let (mut reads, mut seen, mut pending) = (Reads::All, BTreeSet::new(), vec![(0, 0)]);
         while let Some((reader, writer)) = pending.pop() {
-            let (Some(variants), Some(written)) = (self.rule(reader), other.rule(writer)) else { continue };
+            let (Some(variants), Some(written)) = (self.rule(reader), other.rule(writer)) else {
+                continue;
+            };
             if !seen.insert((reader, writer)) {
                 continue;
             }
@@ -120,17 +127,34 @@ impl PayloadSchema {
 
     /// Returns `false` if the encoded `value` holds an enum variant that this schema lacks.
     pub fn knows(&self, mut value: &[u8]) -> bool {
-        !matches!(self.skip_rule(0, 0, &mut value, 0), Err(ParseStop::UnknownVariant))
+        !matches!(
+            self.skip_rule(0, 0, &mut value, 0),
+            Err(ParseStop::UnknownVariant)
+        )
     }
 
     fn rule(&self, rule: u16) -> Option<&[Sequence]> {
-        self.rules.get(usize::from(rule)).map(Vec::as_slice).filter(|variants| !variants.is_empty())
+        self.rules
+            .get(usize::from(rule))
+            .map(Vec::as_slice)
+            .filter(|variants| !variants.is_empty())
     }
 
     /// Advances `bytes` past a value that follows `variant` of `rule`.
-    fn skip_rule(&self, rule: u16, variant: u64, bytes: &mut &[u8], depth: u32) -> Result<(), ParseStop> {
-        let variants = self.rule(rule).filter(|_| depth <= DEPTH_MAX).ok_or(ParseStop::Undetermined)?;
-        let variant = usize::try_from(variant).ok().and_then(|variant| variants.get(variant));
+    fn skip_rule(
+        &self,
+        rule: u16,
+        variant: u64,
+        bytes: &mut &[u8],
+        depth: u32,
+    ) -> Result<(), ParseStop> {
+        let variants = self
+            .rule(rule)
+            .filter(|_| depth <= DEPTH_MAX)
+            .ok_or(ParseStop::Undetermined)?;
+        let variant = usize::try_from(variant)
+            .ok()
+            .and_then(|variant| variants.get(variant));
         variant
             .ok_or(ParseStop::UnknownVariant)?
             .iter()
@@ -178,7 +202,9 @@ fn sequences_match(reader: &[Part], writer: &[Part], pending: &mut Vec<(u16, u16
             (Some(Part::Unknown), _) | (_, Some(Part::Unknown)) => return true,
             (Some(Part::Option(reader)), Some(Part::Option(writer)))
             | (Some(Part::List(reader)), Some(Part::List(writer)))
-            | (Some(Part::Enum(reader)), Some(Part::Enum(writer))) => pending.push((*reader, *writer)),
+            | (Some(Part::Enum(reader)), Some(Part::Enum(writer))) => {
+                pending.push((*reader, *writer))
+            }
             (reader, writer) if reader == writer => {}
             _ => return false,
         }
@@ -198,7 +224,9 @@ fn read_varint(bytes: &mut &[u8]) -> Result<u64, ParseStop> {
     for shift in (0..).step_by(7) {
         let (byte, rest) = bytes.split_first().ok_or(ParseStop::Undetermined)?;
         *bytes = rest;
-        number |= u64::from(byte & 0x7f).checked_shl(shift).unwrap_or_default();
+        number |= u64::from(byte & 0x7f)
+            .checked_shl(shift)
+            .unwrap_or_default();
         if byte & 0x80 == 0 {
             break;
         }

@@ -17,8 +17,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::de::value::{Error, U32Deserializer};
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, MapAccess,
-    SeqAccess, VariantAccess, Visitor,
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer,
+    MapAccess, SeqAccess, VariantAccess, Visitor,
 };
 
 use super::draft::{Draft, Variants};
@@ -35,16 +35,28 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
     if cfg!(panic = "abort") {
         return PayloadSchema::default();
     }
-    let mut draft = Draft { calls_left: CALLS_MAX, ..Draft::default() };
+    let mut draft = Draft {
+        calls_left: CALLS_MAX,
+        ..Draft::default()
+    };
     loop {
         let known = draft.sequences;
-        let target = draft.enums.iter().position(|it| draft.has_unrecorded_variants(it));
+        let target = draft
+            .enums
+            .iter()
+            .position(|it| draft.has_unrecorded_variants(it));
         if !draft.rules.is_empty() && target.is_none() {
             break;
         }
         draft.find_path_to(target);
         let into = draft.rules.is_empty().then(|| draft.begin_rule());
-        let recorder = Recorder { position: Position { into, ..Position::default() }, draft: &mut draft };
+        let recorder = Recorder {
+            position: Position {
+                into,
+                ..Position::default()
+            },
+            draft: &mut draft,
+        };
         // The user's code runs here, and may panic at a placeholder.
         let read = catch_unwind(AssertUnwindSafe(|| T::deserialize(recorder).map(drop)));
         if draft.calls_left == 0 {
@@ -52,7 +64,11 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
         }
         if std::mem::take(&mut draft.is_miscounted) {
             // Starts again, now that the number of variants is known.
-            draft = Draft { calls_left: draft.calls_left, variants: draft.variants, ..Draft::default() };
+            draft = Draft {
+                calls_left: draft.calls_left,
+                variants: draft.variants,
+                ..Draft::default()
+            };
             continue;
         }
         draft.end(matches!(read, Ok(Ok(()))));
@@ -61,7 +77,11 @@ pub(super) fn record<T: DeserializeOwned>() -> PayloadSchema {
         }
     }
     let schema = PayloadSchema { rules: draft.rules };
-    if schema.is_known() { schema } else { PayloadSchema::default() }
+    if schema.is_known() {
+        schema
+    } else {
+        PayloadSchema::default()
+    }
 }
 
 /// The position in the type that is being deserialized.
@@ -99,11 +119,21 @@ impl Recorder<'_> {
 
     fn check_depth(&self) -> Result<(), Error> {
         let is_within_limits = self.draft.calls_left > 0 && self.position.depth <= DEPTH_MAX;
-        if is_within_limits { Ok(()) } else { Err(Error::custom("the type has no end")) }
+        if is_within_limits {
+            Ok(())
+        } else {
+            Err(Error::custom("the type has no end"))
+        }
     }
 
     fn child_at(&mut self, position: Position) -> Recorder<'_> {
-        Recorder { draft: self.draft, position: Position { depth: self.position.depth + 1, ..position } }
+        Recorder {
+            draft: self.draft,
+            position: Position {
+                depth: self.position.depth + 1,
+                ..position
+            },
+        }
     }
 
     fn child(&mut self) -> Recorder<'_> {
@@ -111,10 +141,14 @@ impl Recorder<'_> {
     }
 
     /// Records the fields of a struct.
-    fn in_struct<V, T>(&mut self, visit: impl FnOnce(Recorder<'_>) -> Result<T, Error>) -> Result<T, Error> {
+    fn in_struct<V, T>(
+        &mut self,
+        visit: impl FnOnce(Recorder<'_>) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         self.check_depth()?;
         let (name, mut position) = (type_name::<V>(), self.position);
-        position.is_within_itself |= self.draft.enclosing_structs[position.outermost..].contains(&name);
+        position.is_within_itself |=
+            self.draft.enclosing_structs[position.outermost..].contains(&name);
         self.draft.enclosing_structs.push(name);
         let value = visit(self.child_at(position))?;
         self.draft.enclosing_structs.pop();
@@ -128,7 +162,11 @@ impl Recorder<'_> {
         visit: impl FnOnce(Option<Recorder<'_>>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let is_new = self.position.into.is_some();
-        self.record_part(part(if is_new { rule_index(self.draft.rules.len()) } else { 0 }))?;
+        self.record_part(part(if is_new {
+            rule_index(self.draft.rules.len())
+        } else {
+            0
+        }))?;
         if self.position.is_within_itself {
             if is_new {
                 self.draft.rules.push(Vec::new());
@@ -136,7 +174,10 @@ impl Recorder<'_> {
             return visit(None);
         }
         let into = is_new.then(|| self.draft.begin_rule());
-        let value = visit(Some(self.child_at(Position { into, ..self.position })))?;
+        let value = visit(Some(self.child_at(Position {
+            into,
+            ..self.position
+        })))?;
         if is_new {
             self.draft.open.pop();
         }
@@ -216,7 +257,11 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
         visitor.visit_unit()
     }
 
-    fn deserialize_newtype_struct<V>(mut self, _: &'static str, visitor: V) -> Result<V::Value, Error>
+    fn deserialize_newtype_struct<V>(
+        mut self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Error>
     where
         V: Visitor<'de>,
     {
@@ -231,11 +276,23 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
-        self.nested(Part::List, |element| visitor.visit_seq(Parts { remaining: 1, recorder: element }))
+        self.nested(Part::List, |element| {
+            visitor.visit_seq(Parts {
+                remaining: 1,
+                recorder: element,
+            })
+        })
     }
 
-    fn deserialize_tuple<V: Visitor<'de>>(mut self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        visitor.visit_seq(Parts { remaining: len, recorder: Some(self.child()) })
+    fn deserialize_tuple<V: Visitor<'de>>(
+        mut self,
+        len: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error> {
+        visitor.visit_seq(Parts {
+            remaining: len,
+            recorder: Some(self.child()),
+        })
     }
 
     fn deserialize_tuple_struct<V>(
@@ -247,7 +304,12 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     where
         V: Visitor<'de>,
     {
-        self.in_struct::<V, _>(|inner| visitor.visit_seq(Parts { remaining: len, recorder: Some(inner) }))
+        self.in_struct::<V, _>(|inner| {
+            visitor.visit_seq(Parts {
+                remaining: len,
+                recorder: Some(inner),
+            })
+        })
     }
 
     fn deserialize_struct<V>(
@@ -263,7 +325,12 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     }
 
     fn deserialize_map<V: Visitor<'de>>(mut self, visitor: V) -> Result<V::Value, Error> {
-        self.nested(Part::List, |element| visitor.visit_map(Parts { remaining: 1, recorder: element }))
+        self.nested(Part::List, |element| {
+            visitor.visit_map(Parts {
+                remaining: 1,
+                recorder: element,
+            })
+        })
     }
 
     fn deserialize_enum<V>(
@@ -277,12 +344,22 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
     {
         let name = type_name::<V>();
         let known = self.draft.variants.entry(name);
-        known.or_insert_with(|| Variants { count: variants.len(), ..Variants::default() });
-        let found = self.draft.find_enum(name, self.position.into.is_some(), self.position.enclosing_variant);
+        known.or_insert_with(|| Variants {
+            count: variants.len(),
+            ..Variants::default()
+        });
+        let found = self.draft.find_enum(
+            name,
+            self.position.into.is_some(),
+            self.position.enclosing_variant,
+        );
         let rule = found.map_or(0, |found| self.draft.enums[found].rule);
         self.record_part(Part::Enum(rule_index(rule)))?;
         let (variant, is_new) = self.draft.choose(name, found);
-        let mut position = Position { into: None, ..self.position };
+        let mut position = Position {
+            into: None,
+            ..self.position
+        };
         if let Some(found) = found.filter(|_| is_new) {
             self.draft.enums[found].is_open = true;
             let into = Some(self.draft.begin_sequence(rule));
@@ -295,8 +372,15 @@ impl<'de> Deserializer<'de> for Recorder<'_> {
             };
         }
         let depth = self.position.depth + 1;
-        let recorder = Recorder { draft: self.draft, position: Position { depth, ..position } };
-        let value = visitor.visit_enum(Variant { name, index: variant, recorder })?;
+        let recorder = Recorder {
+            draft: self.draft,
+            position: Position { depth, ..position },
+        };
+        let value = visitor.visit_enum(Variant {
+            name,
+            index: variant,
+            recorder,
+        })?;
         if let Some(found) = found.filter(|_| is_new) {
             self.draft.enums[found].is_open = false;
             self.draft.open.pop();
@@ -320,8 +404,12 @@ struct Parts<'a> {
 impl<'de> SeqAccess<'de> for Parts<'_> {
     type Error = Error;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
-        let Some((remaining, recorder)) = self.remaining.checked_sub(1).zip(self.recorder.as_mut()) else {
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, Error> {
+        let Some((remaining, recorder)) = self.remaining.checked_sub(1).zip(self.recorder.as_mut())
+        else {
             return Ok(None);
         };
         self.remaining = remaining;
@@ -332,12 +420,18 @@ impl<'de> SeqAccess<'de> for Parts<'_> {
 impl<'de> MapAccess<'de> for Parts<'_> {
     type Error = Error;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Error> {
         self.next_element_seed(seed)
     }
 
     fn next_value_seed<V: DeserializeSeed<'de>>(&mut self, seed: V) -> Result<V::Value, Error> {
-        let recorder = self.recorder.as_mut().ok_or_else(|| Error::custom("a value without a key"))?;
+        let recorder = self
+            .recorder
+            .as_mut()
+            .ok_or_else(|| Error::custom("a value without a key"))?;
         seed.deserialize(recorder.child())
     }
 }
@@ -354,11 +448,17 @@ impl<'de> EnumAccess<'de> for Variant<'_> {
     type Variant = Self;
 
     fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Self), Error> {
-        let number: U32Deserializer<Error> =
-            u32::try_from(self.index).unwrap_or(u32::MAX).into_deserializer();
+        let number: U32Deserializer<Error> = u32::try_from(self.index)
+            .unwrap_or(u32::MAX)
+            .into_deserializer();
         let value = seed.deserialize(number);
         if value.is_err() && self.index > 0 {
-            self.recorder.draft.variants.entry(self.name).or_default().count = self.index;
+            self.recorder
+                .draft
+                .variants
+                .entry(self.name)
+                .or_default()
+                .count = self.index;
             self.recorder.draft.is_miscounted = true;
         }
         Ok((value?, self))

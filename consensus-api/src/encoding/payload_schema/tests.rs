@@ -50,7 +50,10 @@ fn schema_of_types_with_equal_encoding_is_equal() {
         }
     );
     assert_eq!(first, renamed);
-    assert_eq!((PayloadSchema::decode(&first.encode()), first.digest()), (renamed.clone(), renamed.digest()));
+    assert_eq!(
+        (PayloadSchema::decode(&first.encode()), first.digest()),
+        (renamed.clone(), renamed.digest())
+    );
 }
 
 #[test]
@@ -129,18 +132,33 @@ mod inner {
     #[derive(Serialize, Deserialize)]
     pub(super) enum Command<U> {
         Clear,
-        Add { jobs: Vec<(String, Option<U>)>, at: u64 },
+        Add {
+            jobs: Vec<(String, Option<U>)>,
+            at: u64,
+        },
     }
 }
 
 #[test]
 fn schema_compares_variants_of_nested_enums() {
     use inner::{Command, First, More, Other};
-    let (first, more) = (PayloadSchema::of::<Command<First>>(), PayloadSchema::of::<Command<More>>());
-    assert_eq!(reads(&first, &PayloadSchema::of::<Command<Other>>()), [Reads::Nothing; 2]);
+    let (first, more) = (
+        PayloadSchema::of::<Command<First>>(),
+        PayloadSchema::of::<Command<More>>(),
+    );
+    assert_eq!(
+        reads(&first, &PayloadSchema::of::<Command<Other>>()),
+        [Reads::Nothing; 2]
+    );
     assert_eq!(reads(&first, &more), [Reads::KnownVariants, Reads::All]);
     let jobs = |urgency| vec![("a".to_owned(), None), ("b".to_owned(), Some(urgency))];
-    let bytes = |urgency| postcard::to_allocvec(&Command::Add { jobs: jobs(urgency), at: 300 }).unwrap();
+    let bytes = |urgency| {
+        postcard::to_allocvec(&Command::Add {
+            jobs: jobs(urgency),
+            at: 300,
+        })
+        .unwrap()
+    };
     assert!(first.knows(&bytes(More::Low)) && first.knows(&bytes(More::High { by: 1 })));
     assert!(!first.knows(&bytes(More::Highest(Box::new(More::Low)))));
     assert!(more.knows(&bytes(More::Highest(Box::new(More::Low)))));
@@ -173,7 +191,10 @@ fn schema_of_untagged_or_panicking_type_is_unknown() {
     let other = |wide: bool| {
         let set = if wide { Part::U64 } else { Part::U8 };
         PayloadSchema {
-            rules: vec![vec![vec![Part::Enum(1)]], vec![vec![], vec![set, Part::Text], vec![Part::U64]]],
+            rules: vec![
+                vec![vec![Part::Enum(1)]],
+                vec![vec![], vec![set, Part::Text], vec![Part::U64]],
+            ],
         }
     };
     assert_eq!(reads(&open, &other(false)), [Reads::All; 2]);
@@ -184,7 +205,10 @@ fn schema_of_untagged_or_panicking_type_is_unknown() {
     assert_eq!(reads(&open, &PayloadSchema::default()), [Reads::All; 2]);
     assert!(PayloadSchema::default().knows(&[1, 2, 3]));
     assert_eq!(
-        (PayloadSchema::default().digest(), PayloadSchema::decode(&[1, 1, 1, 99])),
+        (
+            PayloadSchema::default().digest(),
+            PayloadSchema::decode(&[1, 1, 1, 99])
+        ),
         (0, PayloadSchema::default())
     );
 }
@@ -218,27 +242,47 @@ enum Sum {
 /// Covers recursive types, large types, and types that accept only certain values.
 #[test]
 fn schema_of_recursive_or_large_type_terminates() {
-    let tree = |name: &str, below| Tree { name: name.to_owned(), below, next: None };
+    let tree = |name: &str, below| Tree {
+        name: name.to_owned(),
+        below,
+        next: None,
+    };
     let deep = tree("a", vec![tree("b", vec![tree("c", vec![])])]);
     assert!(PayloadSchema::of::<Tree>().is_known());
     assert!(PayloadSchema::of::<Tree>().knows(&postcard::to_allocvec(&deep).unwrap()));
-    assert_eq!(PayloadSchema::of::<[[[u64; 32]; 32]; 32]>(), PayloadSchema::default());
+    assert_eq!(
+        PayloadSchema::of::<[[[u64; 32]; 32]; 32]>(),
+        PayloadSchema::default()
+    );
     assert!(PayloadSchema::of::<(NonZeroU32, char)>().is_known());
-    assert_eq!(PayloadSchema::of::<Endless>().rules[1], [[Part::Enum(1), Part::Unknown]]);
+    assert_eq!(
+        PayloadSchema::of::<Endless>().rules[1],
+        [[Part::Enum(1), Part::Unknown]]
+    );
     assert_eq!(PayloadSchema::of::<Sum>().rules[1].len(), 5);
-    assert!(!PayloadSchema::of::<Sum>().rules.concat().concat().contains(&Part::Unknown));
+    assert!(
+        !PayloadSchema::of::<Sum>()
+            .rules
+            .concat()
+            .concat()
+            .contains(&Part::Unknown)
+    );
 }
 
 fn sums() -> impl Strategy<Value = Sum> {
     let leaf = prop_oneof![
         any::<i64>().prop_map(Sum::Number),
         any::<f64>().prop_map(Sum::Float),
-        (any::<String>(), any::<Result<Option<char>, (u128, [i8; 3])>>())
+        (
+            any::<String>(),
+            any::<Result<Option<char>, (u128, [i8; 3])>>()
+        )
             .prop_map(|(name, is)| Sum::Named { name, is }),
     ];
     leaf.prop_recursive(4, 32, 3, |sum| {
         prop_oneof![
-            (sum.clone(), sum.clone()).prop_map(|(one, other)| Sum::Of(Box::new(one), Box::new(other))),
+            (sum.clone(), sum.clone())
+                .prop_map(|(one, other)| Sum::Of(Box::new(one), Box::new(other))),
             btree_map(any::<u8>(), sum, 0..3).prop_map(Sum::Each),
         ]
     })

@@ -23,8 +23,18 @@ pub(crate) fn write<T: Serialize + ?Sized, F: Flavor>(
     output: F,
 ) -> Result<Option<Mismatch>, Stop> {
     let out = postcard::Serializer { output };
-    let mut checker = Checker { out, schema, format, location: ("", ""), mismatch: None };
-    value.serialize(Position { checker: &mut checker, node: schema.root(), nesting: Nesting::default() })?;
+    let mut checker = Checker {
+        out,
+        schema,
+        format,
+        location: ("", ""),
+        mismatch: None,
+    };
+    value.serialize(Position {
+        checker: &mut checker,
+        node: schema.root(),
+        nesting: Nesting::default(),
+    })?;
     Ok(checker.mismatch)
 }
 
@@ -43,14 +53,22 @@ impl<F: Flavor> Checker<F> {
     #[cold]
     pub(super) fn record_mismatch(&mut self, cause: Cause) {
         if self.mismatch.is_none_or(|known| known.cause < cause) {
-            self.mismatch = Some(Mismatch { cause, location: self.location, format: self.format });
+            self.mismatch = Some(Mismatch {
+                cause,
+                location: self.location,
+                format: self.format,
+            });
         }
     }
 
     /// Returns the error for a value that certainly does not decode.
     #[cold]
     pub(super) fn refuse(&self, cause: Cause) -> Stop {
-        Stop::refused(Mismatch { cause, location: self.location, format: self.format })
+        Stop::refused(Mismatch {
+            cause,
+            location: self.location,
+            format: self.format,
+        })
     }
 
     /// Handles a call that does not match its node.
@@ -71,8 +89,15 @@ impl<F: Flavor> Checker<F> {
 
     /// Handles a variant that is decoded from a different index, or not at all. JSON selects variants by name.
     #[cold]
-    fn on_misplaced_variant(&mut self, variants: &'static [Member], name: &'static str) -> &'static Node {
-        match variants.iter().find(|variant| variant.names.contains(&name)) {
+    fn on_misplaced_variant(
+        &mut self,
+        variants: &'static [Member],
+        name: &'static str,
+    ) -> &'static Node {
+        match variants
+            .iter()
+            .find(|variant| variant.names.contains(&name))
+        {
             Some(variant) if self.format == Format::Json => return self.schema.node(variant.node),
             Some(_) => self.record_mismatch(Cause::VariantIndex),
             None => self.record_mismatch(Cause::VariantName),
@@ -104,7 +129,11 @@ impl<'a, F: Flavor> Position<'a, F> {
     /// Returns the serializer for a part of this value.
     #[inline]
     pub(super) fn part(&mut self, node: &'static Node) -> Position<'_, F> {
-        Position { checker: self.checker, node, nesting: self.nesting }
+        Position {
+            checker: self.checker,
+            node,
+            nesting: self.nesting,
+        }
     }
 
     #[inline]
@@ -143,7 +172,10 @@ impl<'a, F: Flavor> Position<'a, F> {
     #[inline]
     fn descend(&mut self) {
         if self.is_json() {
-            self.nesting = Nesting { depth: self.nesting.depth.saturating_add(1), is_in_some: false };
+            self.nesting = Nesting {
+                depth: self.nesting.depth.saturating_add(1),
+                is_in_some: false,
+            };
             if self.nesting.depth > JSON_DEPTH_MAX {
                 self.checker.record_mismatch(Cause::Depth);
             }
@@ -152,23 +184,39 @@ impl<'a, F: Flavor> Position<'a, F> {
 
     /// Writes a variant's index, and returns the position of its content.
     #[inline]
-    fn variant(mut self, owner: &'static str, index: u32, name: &'static str) -> Result<Self, Stop> {
+    fn variant(
+        mut self,
+        owner: &'static str,
+        index: u32,
+        name: &'static str,
+    ) -> Result<Self, Stop> {
         self.checker.location = (owner, name);
         self.descend();
         self.node = match self.node {
             Node::Enum(variants) => match variants.get(index as usize) {
-                Some(variant) if variant.names.contains(&name) => self.checker.schema.node(variant.node),
+                Some(variant) if variant.names.contains(&name) => {
+                    self.checker.schema.node(variant.node)
+                }
                 _ => self.checker.on_misplaced_variant(variants, name),
             },
-            node => self.checker.on_unexpected_call(node).map(|()| &Node::Unchecked)?,
+            node => self
+                .checker
+                .on_unexpected_call(node)
+                .map(|()| &Node::Unchecked)?,
         };
-        self.checker.out.serialize_unit_variant(owner, index, name)?;
+        self.checker
+            .out
+            .serialize_unit_variant(owner, index, name)?;
         Ok(self)
     }
 
     /// Writes the length of a sequence or map.
     #[inline]
-    fn elements(mut self, len: Option<usize>, nodes: Option<[usize; 2]>) -> Result<Elements<'a, F>, Stop> {
+    fn elements(
+        mut self,
+        len: Option<usize>,
+        nodes: Option<[usize; 2]>,
+    ) -> Result<Elements<'a, F>, Stop> {
         self.descend();
         match len {
             Some(_) => _ = self.checker.out.serialize_seq(len)?,
@@ -177,9 +225,17 @@ impl<'a, F: Flavor> Position<'a, F> {
         }
         let [element, value] = match nodes {
             Some(nodes) => nodes.map(|node| self.checker.schema.node(node)),
-            None => self.checker.on_unexpected_call(self.node).map(|()| [&Node::Unchecked; 2])?,
+            None => self
+                .checker
+                .on_unexpected_call(self.node)
+                .map(|()| [&Node::Unchecked; 2])?,
         };
-        Ok(Elements { position: self, element, value, remaining: len.unwrap_or_default() })
+        Ok(Elements {
+            position: self,
+            element,
+            value,
+            remaining: len.unwrap_or_default(),
+        })
     }
 }
 
@@ -259,7 +315,10 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     fn serialize_some<T: Serialize + ?Sized>(mut self, value: &T) -> Result<(), Stop> {
         self.node = match self.node {
             Node::Option(content) => self.checker.schema.node(*content),
-            node => self.checker.on_unexpected_call(node).map(|()| &Node::Unchecked)?,
+            node => self
+                .checker
+                .on_unexpected_call(node)
+                .map(|()| &Node::Unchecked)?,
         };
         self.nesting.is_in_some = true;
         self.checker.out.serialize_some(&())?;
@@ -281,12 +340,21 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
     }
 
     #[inline]
-    fn serialize_unit_variant(self, owner: &'static str, index: u32, name: &'static str) -> Result<(), Stop> {
+    fn serialize_unit_variant(
+        self,
+        owner: &'static str,
+        index: u32,
+        name: &'static str,
+    ) -> Result<(), Stop> {
         self.variant(owner, index, name)?.expect(Scalar::Unit)
     }
 
     #[inline]
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &'static str, value: &T) -> Result<(), Stop> {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &'static str,
+        value: &T,
+    ) -> Result<(), Stop> {
         value.serialize(self)
     }
 
@@ -303,13 +371,21 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
 
     #[inline]
     fn serialize_seq(self, len: Option<usize>) -> Result<Elements<'a, F>, Stop> {
-        let nodes = if let Node::Sequence(element) = self.node { Some([*element; 2]) } else { None };
+        let nodes = if let Node::Sequence(element) = self.node {
+            Some([*element; 2])
+        } else {
+            None
+        };
         self.elements(len, nodes)
     }
 
     #[inline]
     fn serialize_map(self, len: Option<usize>) -> Result<Elements<'a, F>, Stop> {
-        let nodes = if let Node::Map(key, value) = self.node { Some([*key, *value]) } else { None };
+        let nodes = if let Node::Map(key, value) = self.node {
+            Some([*key, *value])
+        } else {
+            None
+        };
         self.elements(len, nodes)
     }
 
@@ -324,7 +400,10 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
             }
             node => self.checker.on_unexpected_call(node).map(|()| &[])?,
         };
-        Ok(Tuple { position: self, remaining })
+        Ok(Tuple {
+            position: self,
+            remaining,
+        })
     }
 
     #[inline]
@@ -354,7 +433,11 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
                 self.checker.on_unexpected_call(node).map(|()| None)?
             }
         };
-        Ok(Fields { position: self, owner, remaining })
+        Ok(Fields {
+            position: self,
+            owner,
+            remaining,
+        })
     }
 
     #[inline]
@@ -365,7 +448,8 @@ impl<'a, F: Flavor> Serializer for Position<'a, F> {
         name: &'static str,
         len: usize,
     ) -> Result<Fields<'a, F>, Stop> {
-        self.variant(owner, index, name)?.serialize_struct(name, len)
+        self.variant(owner, index, name)?
+            .serialize_struct(name, len)
     }
 
     #[inline]

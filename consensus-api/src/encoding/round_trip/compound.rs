@@ -104,7 +104,9 @@ impl<F: Flavor> Fields<'_, F> {
     #[inline]
     fn next(&mut self, name: &'static str) -> &'static Node {
         self.position.checker.location = (self.owner, name);
-        let Some(remaining) = &mut self.remaining else { return &Node::Unchecked };
+        let Some(remaining) = &mut self.remaining else {
+            return &Node::Unchecked;
+        };
         match remaining.split_off_first() {
             Some(field) if field.names.contains(&name) => {
                 return self.position.checker.schema.node(field.node);
@@ -120,8 +122,9 @@ impl<F: Flavor> Fields<'_, F> {
     fn omit(&mut self, name: &'static str) -> Result<(), Stop> {
         let checker = &mut *self.position.checker;
         checker.location = (self.owner, name);
-        let field =
-            self.remaining.and_then(|remaining| remaining.iter().find(|field| field.names.contains(&name)));
+        let field = self
+            .remaining
+            .and_then(|remaining| remaining.iter().find(|field| field.names.contains(&name)));
         let is_read = match field {
             Some(field) => !matches!(checker.schema.node(field.node), Node::Scalar(Scalar::Unit)),
             None => checker.schema.nodes.is_empty(),

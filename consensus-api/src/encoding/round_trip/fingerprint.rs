@@ -55,7 +55,12 @@ struct Fingerprint {
 
 impl Fingerprint {
     const fn new(format: Format) -> Self {
-        Self { format, ordered: Mixer(0), unordered: 0, key: 0 }
+        Self {
+            format,
+            ordered: Mixer(0),
+            unordered: 0,
+            key: 0,
+        }
     }
 
     fn mix_in(mut self, part: impl Hash) -> Self {
@@ -132,11 +137,21 @@ impl Serializer for Fingerprint {
         self.mix_in((owner, index)).serialize_unit()
     }
 
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: Name, value: &T) -> Result<u64, Stop> {
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        name: Name,
+        value: &T,
+    ) -> Result<u64, Stop> {
         value.serialize(self.mix_in(name))
     }
 
-    fn serialize_newtype_variant<T>(self, owner: Name, index: u32, _: Name, value: &T) -> Result<u64, Stop>
+    fn serialize_newtype_variant<T>(
+        self,
+        owner: Name,
+        index: u32,
+        _: Name,
+        value: &T,
+    ) -> Result<u64, Stop>
     where
         T: Serialize + ?Sized,
     {
@@ -155,7 +170,13 @@ impl Serializer for Fingerprint {
         Ok(self.mix_in((name, len)))
     }
 
-    fn serialize_tuple_variant(self, owner: Name, index: u32, _: Name, len: usize) -> Result<Self, Stop> {
+    fn serialize_tuple_variant(
+        self,
+        owner: Name,
+        index: u32,
+        _: Name,
+        len: usize,
+    ) -> Result<Self, Stop> {
         Ok(self.mix_in((owner, index, len)))
     }
 
@@ -167,7 +188,13 @@ impl Serializer for Fingerprint {
         Ok(self.mix_in(name))
     }
 
-    fn serialize_struct_variant(self, owner: Name, index: u32, _: Name, _: usize) -> Result<Self, Stop> {
+    fn serialize_struct_variant(
+        self,
+        owner: Name,
+        index: u32,
+        _: Name,
+        _: usize,
+    ) -> Result<Self, Stop> {
         Ok(self.mix_in((owner, index)))
     }
 

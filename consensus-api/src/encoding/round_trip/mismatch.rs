@@ -32,7 +32,8 @@ pub(crate) struct Mismatch {
     pub(crate) format: Format,
 }
 
-const USE_JSON: &str = "or encode the type as JSON (feature `json`: `Json<T>`, `snapshot_with_serde!(json)`)";
+const USE_JSON: &str =
+    "or encode the type as JSON (feature `json`: `Json<T>`, `snapshot_with_serde!(json)`)";
 
 impl fmt::Display for Mismatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -93,7 +94,11 @@ impl fmt::Display for Mismatch {
             Cause::SelfDescribing(name) => {
                 // The names of serde's internal buffer types would only confuse the user.
                 let is_internal = name.contains("private::") || name.contains("::__");
-                let subject = if is_internal { "the type".to_owned() } else { format!("`{name}`") };
+                let subject = if is_internal {
+                    "the type".to_owned()
+                } else {
+                    format!("`{name}`")
+                };
                 return write!(
                     f,
                     "{subject} needs a self-describing format, as `untagged`, `tag`, `content`, `flatten` and `serde_json::Value` \

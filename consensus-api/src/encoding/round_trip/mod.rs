@@ -18,6 +18,9 @@ mod tests;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) enum Format {
     Postcard,
-    #[cfg_attr(not(feature = "json"), allow(dead_code, reason = "only `Json` encodes in this format"))]
+    #[cfg_attr(
+        not(feature = "json"),
+        allow(dead_code, reason = "only `Json` encodes in this format")
+    )]
     Json,
 }

@@ -61,8 +61,14 @@ pub(super) struct Observation {
 }
 
 /// Placeholder strings, for keys that parse their text.
-const TEXTS: [&str; 6] =
-    ["1", "1970-01-01T00:00:00Z", "00000000-0000-0000-0000-000000000000", "a://a", "0.0.0.0", "0.0.0"];
+const TEXTS: [&str; 6] = [
+    "1",
+    "1970-01-01T00:00:00Z",
+    "00000000-0000-0000-0000-000000000000",
+    "a://a",
+    "0.0.0.0",
+    "0.0.0",
+];
 /// The maximum number of deserializer calls per attempt, which bounds the placeholder of a recursive type.
 const CALLS_MAX: u32 = 1_000;
 
@@ -71,10 +77,22 @@ pub(super) fn observe<T: DeserializeOwned>(format: Format, path: &[Step]) -> Obs
     let mut observation = Observation::default();
     for text in TEXTS {
         let (seen, calls, is_text_used) = Default::default();
-        let attempt = Attempt { format, text, seen, calls, is_text_used };
-        let probe = Probe { attempt: &attempt, path: Some(path), is_variant: false };
+        let attempt = Attempt {
+            format,
+            text,
+            seen,
+            calls,
+            is_text_used,
+        };
+        let probe = Probe {
+            attempt: &attempt,
+            path: Some(path),
+            is_variant: false,
+        };
         // The user's code may panic at a placeholder.
-        drop(catch_unwind(AssertUnwindSafe(|| T::deserialize(probe).map(drop))));
+        drop(catch_unwind(AssertUnwindSafe(|| {
+            T::deserialize(probe).map(drop)
+        })));
         observation = attempt.seen.get();
         if observation.request.is_some() || !attempt.is_text_used.get() {
             break;
@@ -115,7 +133,11 @@ fn is_standard(name: &str) -> bool {
 impl Probe<'_> {
     fn count_call(self) -> Result<(), Error> {
         self.attempt.calls.set(self.attempt.calls.get() + 1);
-        if self.attempt.calls.get() > CALLS_MAX { Err(stop()) } else { Ok(()) }
+        if self.attempt.calls.get() > CALLS_MAX {
+            Err(stop())
+        } else {
+            Ok(())
+        }
     }
 
     /// Records the request at the end of the path. Before the end, returns the next step and the probe for that part.
@@ -123,12 +145,24 @@ impl Probe<'_> {
         self.count_call()?;
         match self.path {
             None => Ok((None, self)),
-            Some([step, rest @ ..]) => {
-                Ok((Some(*step), Self { path: Some(rest), is_variant: false, ..self }))
-            }
+            Some([step, rest @ ..]) => Ok((
+                Some(*step),
+                Self {
+                    path: Some(rest),
+                    is_variant: false,
+                    ..self
+                },
+            )),
             Some([]) => {
-                let (seen, visitor) = (self.attempt.seen.get(), (!self.is_variant).then_some(visitor));
-                self.attempt.seen.set(Observation { request: Some(request), visitor, ..seen });
+                let (seen, visitor) = (
+                    self.attempt.seen.get(),
+                    (!self.is_variant).then_some(visitor),
+                );
+                self.attempt.seen.set(Observation {
+                    request: Some(request),
+                    visitor,
+                    ..seen
+                });
                 Err(stop())
             }
         }
@@ -136,7 +170,9 @@ impl Probe<'_> {
 
     /// Handles a request for a scalar. Succeeds only within a placeholder.
     fn scalar(self, scalar: Scalar) -> Result<(), Error> {
-        self.enter(Request::Scalar(scalar), "")?.0.map_or(Ok(()), |_| Err(stop()))
+        self.enter(Request::Scalar(scalar), "")?
+            .0
+            .map_or(Ok(()), |_| Err(stop()))
     }
 
     fn text(self) -> &'static str {
@@ -147,7 +183,11 @@ impl Probe<'_> {
     /// Returns a probe that produces a placeholder of the type `name`. Fails if a panic in the user's code could abort the process.
     fn placeholder(self, name: &str) -> Result<Self, Error> {
         let is_safe = cfg!(panic = "unwind") || is_standard(name);
-        if is_safe { Ok(Self { path: None, ..self }) } else { Err(stop()) }
+        if is_safe {
+            Ok(Self { path: None, ..self })
+        } else {
+            Err(stop())
+        }
     }
 
     /// Records which field or variant was selected. Derived code identifies each by a variant of a generated enum.
@@ -155,9 +195,10 @@ impl Probe<'_> {
         if matches!(self.path, Some([])) {
             let mut mixer = Mixer::default();
             discriminant(&identifier).hash(&mut mixer);
-            self.attempt
-                .seen
-                .set(Observation { identifier: Some(mixer.finish()), ..self.attempt.seen.get() });
+            self.attempt.seen.set(Observation {
+                identifier: Some(mixer.finish()),
+                ..self.attempt.seen.get()
+            });
         }
         identifier
     }
@@ -238,16 +279,33 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let (step, probe) = self.enter(Request::Sequence, type_name::<V>())?;
-        visitor.visit_seq(Parts { probe, step, placeholders: 0 })
+        visitor.visit_seq(Parts {
+            probe,
+            step,
+            placeholders: 0,
+        })
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
         let (step, probe) = self.enter(Request::Tuple(len), type_name::<V>())?;
-        let placeholders = if let Some(Step::Element(at)) = step { at } else { len };
-        visitor.visit_seq(Parts { probe, step, placeholders })
+        let placeholders = if let Some(Step::Element(at)) = step {
+            at
+        } else {
+            len
+        };
+        visitor.visit_seq(Parts {
+            probe,
+            step,
+            placeholders,
+        })
     }
 
-    fn deserialize_tuple_struct<V>(self, _: &'static str, len: usize, visitor: V) -> Result<V::Value, Error>
+    fn deserialize_tuple_struct<V>(
+        self,
+        _: &'static str,
+        len: usize,
+        visitor: V,
+    ) -> Result<V::Value, Error>
     where
         V: Visitor<'de>,
     {
@@ -256,7 +314,11 @@ impl<'de> Deserializer<'de> for Probe<'_> {
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let (step, probe) = self.enter(Request::Map, type_name::<V>())?;
-        visitor.visit_map(Parts { probe, step, placeholders: 0 })
+        visitor.visit_map(Parts {
+            probe,
+            step,
+            placeholders: 0,
+        })
     }
 
     /// Selects a field by its name, so that the fields before it need no placeholders.
@@ -267,8 +329,16 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let (step, probe) = self.enter(Request::Struct(fields), type_name::<V>())?;
-        let parts = Parts { probe, step, placeholders: fields.len() };
-        if step.is_some() { visitor.visit_map(parts) } else { visitor.visit_seq(parts) }
+        let parts = Parts {
+            probe,
+            step,
+            placeholders: fields.len(),
+        };
+        if step.is_some() {
+            visitor.visit_map(parts)
+        } else {
+            visitor.visit_seq(parts)
+        }
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -278,7 +348,11 @@ impl<'de> Deserializer<'de> for Probe<'_> {
         visitor: V,
     ) -> Result<V::Value, Error> {
         let (step, probe) = self.enter(Request::Enum(variants), type_name::<V>())?;
-        visitor.visit_enum(Parts { probe, step, placeholders: 0 })
+        visitor.visit_enum(Parts {
+            probe,
+            step,
+            placeholders: 0,
+        })
     }
 
     fn is_human_readable(&self) -> bool {
@@ -298,14 +372,21 @@ struct Parts<'a> {
 impl<'de> SeqAccess<'de> for Parts<'_> {
     type Error = Error;
 
-    fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
+    fn next_element_seed<T: DeserializeSeed<'de>>(
+        &mut self,
+        seed: T,
+    ) -> Result<Option<T::Value>, Error> {
         let probe = if self.placeholders > 0 {
             self.placeholders -= 1;
             self.probe.placeholder(type_name::<T::Value>())?
         } else if self.step.take().is_some() {
             self.probe
         } else {
-            return if self.probe.path.is_none() { Ok(None) } else { Err(stop()) };
+            return if self.probe.path.is_none() {
+                Ok(None)
+            } else {
+                Err(stop())
+            };
         };
         seed.deserialize(probe).map(Some)
     }
@@ -314,7 +395,10 @@ impl<'de> SeqAccess<'de> for Parts<'_> {
 impl<'de> MapAccess<'de> for Parts<'_> {
     type Error = Error;
 
-    fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, Error> {
+    fn next_key_seed<K: DeserializeSeed<'de>>(
+        &mut self,
+        seed: K,
+    ) -> Result<Option<K::Value>, Error> {
         let probe = match self.step.take() {
             None if self.probe.path.is_none() => return Ok(None),
             Some(Step::Field(name)) => {
@@ -337,9 +421,14 @@ impl<'de, 'a> EnumAccess<'de> for Parts<'a> {
     type Error = Error;
     type Variant = Probe<'a>;
 
-    fn variant_seed<V: DeserializeSeed<'de>>(self, seed: V) -> Result<(V::Value, Probe<'a>), Error> {
+    fn variant_seed<V: DeserializeSeed<'de>>(
+        self,
+        seed: V,
+    ) -> Result<(V::Value, Probe<'a>), Error> {
         let variant = match self.step {
-            Some(Step::VariantName(name)) => seed.deserialize(BorrowedStrDeserializer::<Error>::new(name)),
+            Some(Step::VariantName(name)) => {
+                seed.deserialize(BorrowedStrDeserializer::<Error>::new(name))
+            }
             Some(Step::Variant(index)) => seed.deserialize(U32Deserializer::new(index)),
             _ => seed.deserialize(U32Deserializer::new(0)),
         };
@@ -359,13 +448,25 @@ impl<'de> VariantAccess<'de> for Probe<'_> {
     }
 
     fn tuple_variant<V: Visitor<'de>>(self, len: usize, visitor: V) -> Result<V::Value, Error> {
-        Self { is_variant: true, ..self }.deserialize_tuple(len, visitor)
+        Self {
+            is_variant: true,
+            ..self
+        }
+        .deserialize_tuple(len, visitor)
     }
 
-    fn struct_variant<V>(self, fields: &'static [&'static str], visitor: V) -> Result<V::Value, Error>
+    fn struct_variant<V>(
+        self,
+        fields: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Error>
     where
         V: Visitor<'de>,
     {
-        Self { is_variant: true, ..self }.deserialize_struct("", fields, visitor)
+        Self {
+            is_variant: true,
+            ..self
+        }
+        .deserialize_struct("", fields, visitor)
     }
 }

@@ -85,7 +85,10 @@ pub(crate) struct Schema {
 }
 
 /// The schema for a type whose `Deserialize` implementation is not available.
-pub(crate) static UNCHECKED: Schema = Schema { nodes: Vec::new(), root: UNKNOWN };
+pub(crate) static UNCHECKED: Schema = Schema {
+    nodes: Vec::new(),
+    root: UNKNOWN,
+};
 
 type Key = (TypeId, Format);
 
@@ -102,8 +105,11 @@ impl Schema {
     #[inline]
     pub(crate) fn of<T: DeserializeOwned + 'static>(format: Format) -> &'static Self {
         let key = (TypeId::of::<T>(), format);
-        let used = THREAD_CACHE.try_with(|used| used.borrow().iter().find(|it| it.0 == key).map(|it| it.1));
-        used.ok().flatten().unwrap_or_else(|| Self::shared(key, probe::observe::<T>))
+        let used = THREAD_CACHE
+            .try_with(|used| used.borrow().iter().find(|it| it.0 == key).map(|it| it.1));
+        used.ok()
+            .flatten()
+            .unwrap_or_else(|| Self::shared(key, probe::observe::<T>))
     }
 
     #[cold]
@@ -112,9 +118,20 @@ impl Schema {
         let schema = known.unwrap_or_else(|| {
             // Without the lock, because the user's code runs here and may encode a value itself.
             let (nodes, path, seen) = (vec![Node::Unknown], Vec::new(), BTreeMap::new());
-            let mut builder = Builder { observe, format: key.1, nodes, path, seen };
+            let mut builder = Builder {
+                observe,
+                format: key.1,
+                nodes,
+                path,
+                seen,
+            };
             let root = builder.node();
-            *lock(&SCHEMAS).entry(key).or_insert_with(|| Box::leak(Box::new(Self { nodes: builder.nodes, root })))
+            *lock(&SCHEMAS).entry(key).or_insert_with(|| {
+                Box::leak(Box::new(Self {
+                    nodes: builder.nodes,
+                    root,
+                }))
+            })
         });
         // The thread-local cache is unavailable while the thread exits.
         let _ = THREAD_CACHE.try_with(|used| used.borrow_mut().push((key, schema)));
@@ -149,8 +166,12 @@ impl Builder {
         if self.nodes.len() >= NODES_MAX || self.path.len() > DEPTH_MAX {
             return UNKNOWN;
         }
-        let Observation { request, visitor, .. } = (self.observe)(self.format, &self.path);
-        let Some(request) = request else { return UNKNOWN };
+        let Observation {
+            request, visitor, ..
+        } = (self.observe)(self.format, &self.path);
+        let Some(request) = request else {
+            return UNKNOWN;
+        };
         let index = self.nodes.len();
         if let Some(visitor) = visitor {
             match *self.seen.entry(visitor).or_insert((request, index)) {
@@ -167,7 +188,9 @@ impl Builder {
             Request::Sequence => Node::Sequence(self.child(Step::Element(0))),
             Request::Map => Node::Map(self.child(Step::Key), self.child(Step::Value)),
             Request::Tuple(len) if len > TUPLE_ELEMENTS_MAX => Node::Unknown,
-            Request::Tuple(len) => Node::Tuple((0..len).map(|at| self.child(Step::Element(at))).collect()),
+            Request::Tuple(len) => {
+                Node::Tuple((0..len).map(|at| self.child(Step::Element(at))).collect())
+            }
             Request::Struct(names) => Node::Struct(self.fields(names)),
             Request::Enum(names) => Node::Enum(self.variants(names)),
         };
@@ -195,8 +218,13 @@ impl Builder {
         for name in names {
             let identifier = self.identify(Step::Field(name));
             match fields.last_mut() {
-                Some(field) if identifier.is_some() && identifier == previous => field.names.push(name),
-                _ => fields.push(Member { names: vec![name], node: self.child(Step::Field(name)) }),
+                Some(field) if identifier.is_some() && identifier == previous => {
+                    field.names.push(name)
+                }
+                _ => fields.push(Member {
+                    names: vec![name],
+                    node: self.child(Step::Field(name)),
+                }),
             }
             previous = identifier;
         }
@@ -205,16 +233,27 @@ impl Builder {
 
     /// Returns the variants by the index that decodes them.
     fn variants(&mut self, names: &'static [&'static str]) -> Vec<Member> {
-        let by_name: Vec<_> = names.iter().map(|name| self.identify(Step::VariantName(name))).collect();
+        let by_name: Vec<_> = names
+            .iter()
+            .map(|name| self.identify(Step::VariantName(name)))
+            .collect();
         let mut variants = Vec::new();
         for (index, listed) in (0..).zip(names) {
-            let Some(identifier) = self.identify(Step::Variant(index)) else { break };
-            let aliases = names.iter().zip(&by_name).filter(|(_, it)| **it == Some(identifier));
+            let Some(identifier) = self.identify(Step::Variant(index)) else {
+                break;
+            };
+            let aliases = names
+                .iter()
+                .zip(&by_name)
+                .filter(|(_, it)| **it == Some(identifier));
             let mut names: Vec<_> = aliases.map(|(name, _)| *name).collect();
             if names.is_empty() {
                 names.push(*listed);
             }
-            variants.push(Member { names, node: self.child(Step::Variant(index)) });
+            variants.push(Member {
+                names,
+                node: self.child(Step::Variant(index)),
+            });
         }
         variants
     }

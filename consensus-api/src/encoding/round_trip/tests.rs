@@ -19,21 +19,36 @@ use super::schema::Schema;
 use crate::encoding::serde_snapshot::write_checked;
 use crate::{NodeId, Payload, Prng, SerdeSnapshot, Snapshot};
 
-trait Value: Serialize + DeserializeOwned + Random + Clone + PartialEq + Debug + Send + 'static {}
+trait Value:
+    Serialize + DeserializeOwned + Random + Clone + PartialEq + Debug + Send + 'static
+{
+}
 
-impl<T: Serialize + DeserializeOwned + Random + Clone + PartialEq + Debug + Send + 'static> Value for T {}
+impl<T: Serialize + DeserializeOwned + Random + Clone + PartialEq + Debug + Send + 'static> Value
+    for T
+{
+}
 
 const SEEDS: u64 = 200;
 
 /// Asserts that `value` is accepted exactly if it round-trips in plain postcard, and that the bytes are equal. Returns the error, if any.
 fn postcard_refusal<T: Value>(value: &T) -> Option<String> {
-    let round_trips = |bytes: &Vec<u8>| postcard::take_from_bytes::<T>(bytes) == Ok((value.clone(), &[][..]));
+    let round_trips =
+        |bytes: &Vec<u8>| postcard::take_from_bytes::<T>(bytes) == Ok((value.clone(), &[][..]));
     let expected = postcard::to_allocvec(value).ok().filter(round_trips);
     let (mut payload, mut snapshot) = (BytesMut::new(), Vec::new());
     let encoded = value.encode(&mut payload);
     let written = SerdeSnapshot::checked(value.clone()).write_to(&mut snapshot);
-    assert_eq!(encoded.is_ok().then(|| payload.to_vec()), expected, "{value:?}: {encoded:?}");
-    assert_eq!(written.is_ok().then_some(snapshot), expected, "{value:?}: {written:?}");
+    assert_eq!(
+        encoded.is_ok().then(|| payload.to_vec()),
+        expected,
+        "{value:?}: {encoded:?}"
+    );
+    assert_eq!(
+        written.is_ok().then_some(snapshot),
+        expected,
+        "{value:?}: {written:?}"
+    );
     encoded.err().map(|error| error.0)
 }
 
@@ -48,8 +63,16 @@ fn check<T: Value>(attribute: &str) {
         json::json_refusal(&T::random(prng));
     }
     let name = std::any::type_name::<T>();
-    assert_eq!(refusals.is_empty(), attribute.is_empty(), "{name}: {:?}", refusals.first());
-    assert!(refusals.iter().all(|refusal| refusal.contains(name)), "{refusals:?}");
+    assert_eq!(
+        refusals.is_empty(),
+        attribute.is_empty(),
+        "{name}: {:?}",
+        refusals.first()
+    );
+    assert!(
+        refusals.iter().all(|refusal| refusal.contains(name)),
+        "{refusals:?}"
+    );
     assert!(
         attribute.is_empty() || refusals.iter().any(|it| it.contains(attribute)),
         "{name}: {:?}",
@@ -106,23 +129,47 @@ fn plain_types_match_their_schema() {
 
     fn matches<T: Serialize + DeserializeOwned + 'static>(value: &T) {
         let schema = Schema::of::<T>(Format::Postcard);
-        let mismatch =
-            write_checked(value, schema, Format::Postcard, &mut std::io::sink(), &mut None).unwrap();
+        let mismatch = write_checked(
+            value,
+            schema,
+            Format::Postcard,
+            &mut std::io::sink(),
+            &mut None,
+        )
+        .unwrap();
         assert!(mismatch.is_none(), "{mismatch:?}");
     }
-    let tree = |inner| Tree([([127, 0, 0, 1].into(), (std::time::Duration::MAX, Ok(inner)))].into());
+    let tree =
+        |inner| Tree([([127, 0, 0, 1].into(), (std::time::Duration::MAX, Ok(inner)))].into());
     matches(&(0..200).fold(tree(None), |inner, _| tree(Some(Box::new(inner)))));
     for seed in 0..SEEDS {
         let prng = &mut Prng::of(seed, NodeId(1));
         matches(&Nested::<Plain>::random(prng));
-        matches(&(SkippedFields::random(prng), Renamed::random(prng), With::random(prng)));
-        matches(&(Converted::random(prng), Transparent::random(prng), bytes::Bytes::new()));
+        matches(&(
+            SkippedFields::random(prng),
+            Renamed::random(prng),
+            With::random(prng),
+        ));
+        matches(&(
+            Converted::random(prng),
+            Transparent::random(prng),
+            bytes::Bytes::new(),
+        ));
     }
 }
 
 #[test]
 fn snapshot_without_schema_rejects_omitted_field() {
-    let state = (Delete { force: false, limit: Some(0) }, "not a registered type");
+    let state = (
+        Delete {
+            force: false,
+            limit: Some(0),
+        },
+        "not a registered type",
+    );
     let refused = SerdeSnapshot(state).write_to(&mut Vec::new()).unwrap_err();
-    assert!(refused.to_string().contains("`skip_serializing_if`"), "{refused}");
+    assert!(
+        refused.to_string().contains("`skip_serializing_if`"),
+        "{refused}"
+    );
 }

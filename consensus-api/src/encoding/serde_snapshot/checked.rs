@@ -60,9 +60,16 @@ static READERS: Mutex<BTreeMap<TypeId, Reader>> = Mutex::new(BTreeMap::new());
 
 /// Adds the reader of `S` to [`READERS`], so that snapshots of `S` are checked against `Deserialize`.
 pub(super) fn register<S: Serialize + DeserializeOwned + 'static>() {
-    let read_back =
-        |mut bytes: &[u8]| fingerprint(&SerdeSnapshot::<S>::read_from(&mut bytes).ok()?, Format::Postcard);
-    let reader = Reader { schema: Schema::of::<S>, read_back };
+    let read_back = |mut bytes: &[u8]| {
+        fingerprint(
+            &SerdeSnapshot::<S>::read_from(&mut bytes).ok()?,
+            Format::Postcard,
+        )
+    };
+    let reader = Reader {
+        schema: Schema::of::<S>,
+        read_back,
+    };
     lock(&READERS).insert(TypeId::of::<S>(), reader);
 }
 
@@ -82,9 +89,13 @@ pub(super) fn write<S: Serialize + 'static>(state: S, out: &mut dyn Write) -> io
     let write = |out: &mut dyn Write| {
         let mut io_error = None;
         let written = write_checked(&state, schema, Format::Postcard, out, &mut io_error);
-        written.map_err(|stop| io_error.unwrap_or_else(|| io::Error::other(refusal(type_name::<S>(), &stop))))
+        written.map_err(|stop| {
+            io_error.unwrap_or_else(|| io::Error::other(refusal(type_name::<S>(), &stop)))
+        })
     };
-    let Some((mismatch, reader)) = write(out)?.zip(reader) else { return out.flush() };
+    let Some((mismatch, reader)) = write(out)?.zip(reader) else {
+        return out.flush();
+    };
     let mut bytes = Vec::new();
     write(&mut bytes)?;
     let original = fingerprint(&state, Format::Postcard);

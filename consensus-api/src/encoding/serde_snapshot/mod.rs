@@ -48,16 +48,24 @@ pub struct SerdeForm<S> {
 impl<S: Send + 'static> SerdeForm<S> {
     /// Creates a snapshot that converts `state` to `T` and writes the `T`.
     pub fn of<T: From<S> + Serialize + Send + 'static>(state: S) -> Self {
-        Self::with_writer::<T>(state, |state, out| SerdeSnapshot(T::from(state)).write_to(out))
+        Self::with_writer::<T>(state, |state, out| {
+            SerdeSnapshot(T::from(state)).write_to(out)
+        })
     }
 
     /// Creates a snapshot that is written by `write`, and whose canonical encoding is that of `T`.
     pub(crate) fn with_writer<T: From<S> + Serialize>(state: S, write: Writer<S>) -> Self {
-        Self::new(state, write, |state, out| write_canonical(&T::from(state), out))
+        Self::new(state, write, |state, out| {
+            write_canonical(&T::from(state), out)
+        })
     }
 
     pub(crate) fn new(state: S, write: Writer<S>, write_canonical: Writer<S>) -> Self {
-        Self { state, write, write_canonical }
+        Self {
+            state,
+            write,
+            write_canonical,
+        }
     }
 }
 
@@ -96,10 +104,18 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
         if let Some(error) = io_error.take() {
             return Err(error.into());
         }
-        let decode_failure = |error: Error| Failure(format!("the snapshot does not decode: {error}"));
+        let decode_failure =
+            |error: Error| Failure(format!("the snapshot does not decode: {error}"));
         let state = read.map_err(decode_failure)?;
-        let left = io::copy(&mut deserializer.finalize().map_err(decode_failure)?, &mut io::sink())?;
-        if left == 0 { Ok(state) } else { Err(Failure(format!("the snapshot has {left} bytes left over"))) }
+        let left = io::copy(
+            &mut deserializer.finalize().map_err(decode_failure)?,
+            &mut io::sink(),
+        )?;
+        if left == 0 {
+            Ok(state)
+        } else {
+            Err(Failure(format!("the snapshot has {left} bytes left over")))
+        }
     }
 }
 
@@ -117,7 +133,11 @@ impl Source<'_> {
     /// Reads `len` bytes into `piece`. Allocates only for the bytes that exist, whatever length the input states.
     fn read(&mut self, len: usize) -> postcard::Result<()> {
         self.piece.clear();
-        let read = self.from.by_ref().take(len as u64).read_to_end(&mut self.piece);
+        let read = self
+            .from
+            .by_ref()
+            .take(len as u64)
+            .read_to_end(&mut self.piece);
         match read.map_err(|error| self.fail(error))? {
             read if read < len => Err(Error::DeserializeUnexpectedEnd),
             _ => Ok(()),

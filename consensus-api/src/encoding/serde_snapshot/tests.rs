@@ -44,9 +44,15 @@ impl<'de> Deserialize<'de> for Borrowing {
 }
 
 fn state(borrowing: u32) -> State {
-    let names = (0..50_u8).map(|n| ("n".repeat(n.into()), vec![n; 3 * usize::from(n)])).collect();
+    let names = (0..50_u8)
+        .map(|n| ("n".repeat(n.into()), vec![n; 3 * usize::from(n)]))
+        .collect();
     let borrowed = (0..borrowing).map(|n| Borrowing(n as u8)).collect();
-    State { names, numbers: (u64::MAX, -5, 0.25, '\u{fffd}', Some(true)), borrowed }
+    State {
+        names,
+        numbers: (u64::MAX, -5, 0.25, '\u{fffd}', Some(true)),
+        borrowed,
+    }
 }
 
 fn written<S: Serialize + Send + 'static>(state: S) -> Vec<u8> {
@@ -58,7 +64,10 @@ fn written<S: Serialize + Send + 'static>(state: S) -> Vec<u8> {
 #[test]
 fn snapshot_round_trips_and_wrong_length_fails() {
     let mut bytes = written(state(20));
-    assert_eq!(SerdeSnapshot::<State>::read_from(&mut &bytes[..]), Ok(state(20)));
+    assert_eq!(
+        SerdeSnapshot::<State>::read_from(&mut &bytes[..]),
+        Ok(state(20))
+    );
     for cut in 0..bytes.len() {
         let failure = SerdeSnapshot::<State>::read_from(&mut &bytes[..cut]).unwrap_err();
         assert!(failure.0.contains("does not decode"), "{failure}");
@@ -71,7 +80,10 @@ fn snapshot_round_trips_and_wrong_length_fails() {
 #[test]
 fn snapshot_with_many_borrowed_values_round_trips() {
     let many = state(300_000);
-    assert_eq!(SerdeSnapshot::<State>::read_from(&mut &written(many.clone())[..]), Ok(many));
+    assert_eq!(
+        SerdeSnapshot::<State>::read_from(&mut &written(many.clone())[..]),
+        Ok(many)
+    );
 }
 
 #[test]
@@ -140,9 +152,17 @@ impl<'de> Deserialize<'de> for PositionProbe {
 
 #[test]
 fn read_of_large_state_is_streamed() {
-    let bytes = written((0..1000).map(|_| PositionProbe("x".repeat(1000))).collect::<Vec<_>>());
+    let bytes = written(
+        (0..1000)
+            .map(|_| PositionProbe("x".repeat(1000)))
+            .collect::<Vec<_>>(),
+    );
     let read = SerdeSnapshot::<Vec<PositionProbe>>::read_from(&mut Counted(&bytes[..])).unwrap();
     assert_eq!((read.len(), READ.get()), (1000, bytes.len()));
     let before = READ_BEFORE_THE_FIRST.get().unwrap();
-    assert!(before <= 16 << 10, "{before} of {} bytes were read at once", bytes.len());
+    assert!(
+        before <= 16 << 10,
+        "{before} of {} bytes were read at once",
+        bytes.len()
+    );
 }

@@ -26,7 +26,8 @@ const DELTA_LOG_TIME_AT: usize = 10;
 /// Returns [`RecordError::Run`] if the run does not end where `bytes` does, or [`RecordError::Checksum`] for the first corrupt entry.
 pub fn check(bytes: &[u8], delta_count: u16) -> Result<u32, RecordError> {
     let (header, mut rest) = bytes.split_first_chunk::<HEADER_BYTES>().ok_or(TRUNCATED)?;
-    let mut checksummed = ChecksummedHeader(std::array::from_fn(|at| header[CHECKSUMMED_FROM + at]));
+    let mut checksummed =
+        ChecksummedHeader(std::array::from_fn(|at| header[CHECKSUMMED_FROM + at]));
     let mut body_bytes = u32_at(header, BODY_LENGTH_AT) as usize;
     let mut stored = u32_at(header, CHECKSUM_AT);
     let mut combined = Joint::default();
@@ -34,19 +35,28 @@ pub fn check(bytes: &[u8], delta_count: u16) -> Result<u32, RecordError> {
         let (body, tail) = rest.split_at_checked(body_bytes).ok_or(TRUNCATED)?;
         let found = crc32c::crc32c_append(crc32c::crc32c(&checksummed.0), body);
         if found != stored {
-            return Err(RecordError::Checksum { found, stated: stored });
+            return Err(RecordError::Checksum {
+                found,
+                stated: stored,
+            });
         }
         combined.push(found);
         rest = tail;
         if left > 0 {
-            let (head, tail) = rest.split_first_chunk::<DELTA_HEADER_BYTES>().ok_or(TRUNCATED)?;
+            let (head, tail) = rest
+                .split_first_chunk::<DELTA_HEADER_BYTES>()
+                .ok_or(TRUNCATED)?;
             checksummed.advance(head);
             body_bytes = usize::from(u16_at(head, DELTA_BODY_LENGTH_AT));
             stored = u32_at(head, DELTA_CHECKSUM_AT);
             rest = tail;
         }
     }
-    if rest.is_empty() { Ok(combined.get()) } else { Err(TRAILING_BYTES) }
+    if rest.is_empty() {
+        Ok(combined.get())
+    } else {
+        Err(TRAILING_BYTES)
+    }
 }
 
 /// The combined checksum of a run: the CRC32C of the checksums of its entries, in order. Unrelated to joint consensus.
@@ -93,9 +103,16 @@ impl ChecksummedHeader {
     /// Applies the delta header `head`, which turns the header of an entry into the header of the next entry.
     fn advance(&mut self, head: &[u8; DELTA_HEADER_BYTES]) {
         let command_count = u32::from(u16_at(head, DELTA_COMMAND_COUNT_AT));
-        self.0[COMMAND_COUNT_AT - CHECKSUMMED_FROM..][..4].copy_from_slice(&command_count.to_le_bytes());
-        self.add(SEQUENCE_AT - CHECKSUMMED_FROM, u16_at(head, DELTA_SEQUENCE_AT));
-        self.add(LOG_TIME_AT - CHECKSUMMED_FROM, u16_at(head, DELTA_LOG_TIME_AT));
+        self.0[COMMAND_COUNT_AT - CHECKSUMMED_FROM..][..4]
+            .copy_from_slice(&command_count.to_le_bytes());
+        self.add(
+            SEQUENCE_AT - CHECKSUMMED_FROM,
+            u16_at(head, DELTA_SEQUENCE_AT),
+        );
+        self.add(
+            LOG_TIME_AT - CHECKSUMMED_FROM,
+            u16_at(head, DELTA_LOG_TIME_AT),
+        );
     }
 
     /// Adds `increase` to the little-endian `u64` at the offset `at`.

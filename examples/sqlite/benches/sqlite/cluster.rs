@@ -28,27 +28,46 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn new(directory: TempDir) -> Result<Self, Failure> {
         let members = ProcessCluster::in_directory(directory);
-        let secret = Secret::from_file(members.write_file("secret", "the secret of the benchmark"))?;
+        let secret =
+            Secret::from_file(members.write_file("secret", "the secret of the benchmark"))?;
         Ok(Self { members, secret })
     }
 
     /// Starts a member. Member 1 bootstraps the cluster alone, and the others join.
     pub(crate) fn start(&mut self, id: u64) {
         let arguments = "--secret secret serve {id} --data {id} --listen {host}:{client}";
-        let mut program = self.members.command_for(id, env!("CARGO_BIN_EXE_replicated-sqlite"), arguments);
+        let mut program =
+            self.members
+                .command_for(id, env!("CARGO_BIN_EXE_replicated-sqlite"), arguments);
         program.args(["--peers", &self.members.address_list(1..=id, "peer")]);
-        self.members
-            .launch(id, program.args(if id == 1 { &["--initial", "initial"][..] } else { &["--join"] }));
+        self.members.launch(
+            id,
+            program.args(if id == 1 {
+                &["--initial", "initial"][..]
+            } else {
+                &["--join"]
+            }),
+        );
     }
 
     pub(crate) fn client(&self, ids: &[u64]) -> Client<OnDisk<Sqlite>> {
-        let members: Vec<_> = ids.iter().map(|id| (*id, self.members.address(*id, "client"))).collect();
+        let members: Vec<_> = ids
+            .iter()
+            .map(|id| (*id, self.members.address(*id, "client")))
+            .collect();
         let members = Remote::members_with_secret(cluster_name(), members, self.secret.clone());
-        Client::with_config(members, ClientConfig::default().request_timeout(Duration::from_secs(120)))
+        Client::with_config(
+            members,
+            ClientConfig::default().request_timeout(Duration::from_secs(120)),
+        )
     }
 
     pub(crate) fn admin(&self, id: u64) -> AdminClient {
-        AdminClient::remote(cluster_name(), [self.members.address(id, "client")], Some(self.secret.clone()))
+        AdminClient::remote(
+            cluster_name(),
+            [self.members.address(id, "client")],
+            Some(self.secret.clone()),
+        )
     }
 
     /// Returns the bytes written to the device of the data, or `None` if the file system has no single device. The counters of a process
@@ -77,12 +96,17 @@ impl Cluster {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        Err(format!("member {id} has exited or timed out:\n{}", self.members.log(id)).into())
+        Err(format!(
+            "member {id} has exited or timed out:\n{}",
+            self.members.log(id)
+        )
+        .into())
     }
 
     /// Returns the files below a subdirectory of a member's data, each with its allocated bytes.
     pub(crate) fn files(&self, id: u64, subdirectory: &str) -> Vec<(PathBuf, u64)> {
-        let (mut files, mut directories) = (Vec::new(), vec![self.members.data(id).join(subdirectory)]);
+        let (mut files, mut directories) =
+            (Vec::new(), vec![self.members.data(id).join(subdirectory)]);
         // The member may delete a file meanwhile.
         while let Some(directory) = directories.pop() {
             for entry in directory.read_dir().into_iter().flatten().flatten() {
@@ -98,6 +122,9 @@ impl Cluster {
 
     /// Returns the path of a member's database. A snapshot that is installed changes the path.
     pub(crate) fn database(&self, id: u64) -> Option<PathBuf> {
-        self.files(id, "state").into_iter().map(|file| file.0).find(|path| path.ends_with(Sqlite::FILE))
+        self.files(id, "state")
+            .into_iter()
+            .map(|file| file.0)
+            .find(|path| path.ends_with(Sqlite::FILE))
     }
 }

@@ -47,16 +47,31 @@ struct Options {
 }
 
 fn transaction(account: i64) -> Command {
-    let insert = Statement::new(accounts::INSERT).bind(account).bind(&*accounts::note());
+    let insert = Statement::new(accounts::INSERT)
+        .bind(account)
+        .bind(&*accounts::note());
     Command::Transaction(vec![Statement::new(accounts::UPDATE).bind(account), insert])
 }
 
 /// Runs the hiqlite benchmark, and returns its transactions per second.
 fn hiqlite(program: &Path, options: &Options) -> Result<f64, Failure> {
     let mut program = Program::new(program);
-    program.args(["--mebibytes", &options.mebibytes.to_string(), "--seconds", &options.seconds.to_string()]);
-    let output = program.arg("--directory").arg(&options.directory).stderr(Stdio::inherit()).output()?;
-    Ok(String::from_utf8(output.stdout)?.split_whitespace().next().ok_or("hiqlite has failed")?.parse()?)
+    program.args([
+        "--mebibytes",
+        &options.mebibytes.to_string(),
+        "--seconds",
+        &options.seconds.to_string(),
+    ]);
+    let output = program
+        .arg("--directory")
+        .arg(&options.directory)
+        .stderr(Stdio::inherit())
+        .output()?;
+    Ok(String::from_utf8(output.stdout)?
+        .split_whitespace()
+        .next()
+        .ok_or("hiqlite has failed")?
+        .parse()?)
 }
 
 /// Returns the transactions per second of SQLite alone, with the example's cache and checkpoints. Each commit has `batch` transactions, and is
@@ -71,8 +86,12 @@ fn alone(file: &Path, options: &Options, batch: u32) -> Result<f64, Failure> {
         connection.prepare_cached("BEGIN IMMEDIATE")?.execute([])?;
         for _ in 0..batch {
             let account = accounts::random_account(options.mebibytes);
-            connection.prepare_cached(accounts::UPDATE)?.execute([account])?;
-            connection.prepare_cached(accounts::INSERT)?.execute((account, accounts::note()))?;
+            connection
+                .prepare_cached(accounts::UPDATE)?
+                .execute([account])?;
+            connection
+                .prepare_cached(accounts::INSERT)?
+                .execute((account, accounts::note()))?;
         }
         connection.prepare_cached("COMMIT")?.execute([])?;
         count += batch;
@@ -100,7 +119,9 @@ struct Benchmark {
 impl Benchmark {
     /// Starts a period of load.
     fn load(&self) -> JoinHandle<Result<load::Outcome, Failure>> {
-        let clients: Vec<_> = (0..accounts::CLIENTS).map(|_| self.cluster.client(&[1, 2, 3])).collect();
+        let clients: Vec<_> = (0..accounts::CLIENTS)
+            .map(|_| self.cluster.client(&[1, 2, 3]))
+            .collect();
         let (mebibytes, written) = (self.options.mebibytes, self.written.clone());
         tokio::spawn(load::closed_loop(
             clients.len(),
@@ -109,7 +130,9 @@ impl Benchmark {
             move |id| {
                 let (client, written) = (clients[id].clone(), written.clone());
                 async move {
-                    client.execute(&transaction(accounts::random_account(mebibytes))).await??;
+                    client
+                        .execute(&transaction(accounts::random_account(mebibytes)))
+                        .await??;
                     written.fetch_add(1, Relaxed);
                     Ok(())
                 }
@@ -122,7 +145,9 @@ impl Benchmark {
         self.cluster.start(id);
         self.cluster.wait_for(id, |_| true).await?;
         let (admin, start) = (self.cluster.admin(1), Instant::now());
-        admin.add_learner(id, self.cluster.members.address(id, "peer")).await?;
+        admin
+            .add_learner(id, self.cluster.members.address(id, "peer"))
+            .await?;
         admin.promote(id).await?;
         Ok(start.elapsed().as_secs_f64())
     }
@@ -131,28 +156,45 @@ impl Benchmark {
     async fn settle(&mut self) -> Result<quorate::Status, Failure> {
         let status = self
             .cluster
-            .wait_for(1, |status| status.leader.is_some() && status.applied == status.last)
+            .wait_for(1, |status| {
+                status.leader.is_some() && status.applied == status.last
+            })
             .await?;
         for id in self.cluster.members.running() {
-            self.cluster.wait_for(id, |member| member.applied >= status.last).await?;
+            self.cluster
+                .wait_for(id, |member| member.applied >= status.last)
+                .await?;
         }
         Ok(status)
     }
 
     /// Returns a follower other than member 1.
     async fn follower(&mut self) -> Result<u64, Failure> {
-        Ok(if self.settle().await?.leader == Some(3.into()) { 2 } else { 3 })
+        Ok(if self.settle().await?.leader == Some(3.into()) {
+            2
+        } else {
+            3
+        })
     }
 
     /// Measures the load on 3 members. Returns the outcome, and the text for the row of bytes and space.
     async fn live(&mut self) -> Result<(load::Outcome, String), Failure> {
-        let (before, database) = (self.cluster.device_bytes_written(), self.cluster.database(1));
+        let (before, database) = (
+            self.cluster.device_bytes_written(),
+            self.cluster.database(1),
+        );
         let (load, mut extra_max, mut log_max) = (self.load(), 0, 0);
         while !load.is_finished() {
             let mut state = self.cluster.files(1, "state");
             state.retain(|(path, _)| Some(path) != database.as_ref());
             extra_max = extra_max.max(state.iter().map(|file| file.1).sum::<u64>());
-            log_max = log_max.max(self.cluster.files(1, "log").iter().map(|file| file.1).sum::<u64>());
+            log_max = log_max.max(
+                self.cluster
+                    .files(1, "log")
+                    .iter()
+                    .map(|file| file.1)
+                    .sum::<u64>(),
+            );
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         let outcome = load.await??;
@@ -160,7 +202,9 @@ impl Benchmark {
         let bytes = before
             .zip(self.cluster.device_bytes_written())
             .map_or(f64::NAN, |(before, after)| (after - before) as f64);
-        let command_bytes = transaction(accounts::random_account(self.options.mebibytes)).into_bytes()?.len();
+        let command_bytes = transaction(accounts::random_account(self.options.mebibytes))
+            .into_bytes()?
+            .len();
         let per_byte = bytes / 3.0 / self.written.load(Relaxed) as f64 / command_bytes as f64;
         let (extra, log) = (extra_max as f64 / MIB, log_max as f64 / MIB);
         Ok((
@@ -181,7 +225,10 @@ impl Benchmark {
         self.cluster.start(id);
         self.cluster.wait_for(id, |_| true).await?;
         let query = vec![Statement::new("SELECT max(id) FROM history")];
-        self.cluster.client(&[id]).query_at(ReadLevel::AtLeast(applied), &query).await??;
+        self.cluster
+            .client(&[id])
+            .query_at(ReadLevel::AtLeast(applied), &query)
+            .await??;
         let seconds = start.elapsed().as_secs_f64();
         load.await??;
         Ok(seconds)
@@ -190,7 +237,10 @@ impl Benchmark {
     /// Lets a follower miss a period of load, and returns the transactions per second at which it catches up in the idle cluster.
     async fn catch_up(&mut self) -> Result<f64, Failure> {
         let id = self.follower().await?;
-        let (last, database) = (self.cluster.wait_for(id, |_| true).await?.last, self.cluster.database(id));
+        let (last, database) = (
+            self.cluster.wait_for(id, |_| true).await?.last,
+            self.cluster.database(id),
+        );
         let before = self.written.load(Relaxed);
         self.cluster.members.kill(id);
         self.load().await??;
@@ -213,8 +263,11 @@ impl Benchmark {
     }
 
     async fn count_history(&self, id: u64) -> Result<u64, Failure> {
-        let results =
-            self.cluster.client(&[id]).query(&vec![Statement::new("SELECT max(id) FROM history")]).await??;
+        let results = self
+            .cluster
+            .client(&[id])
+            .query(&vec![Statement::new("SELECT max(id) FROM history")])
+            .await??;
         match results[0].rows[0][0] {
             replicated_sqlite::Value::Integer(count) => Ok(count.try_into()?),
             _ => Ok(0),
@@ -226,17 +279,32 @@ impl Benchmark {
 async fn main() -> Result<(), Failure> {
     let options = Options::parse();
     fs::create_dir_all(&options.directory)?;
-    let hiqlite = options.hiqlite.as_ref().map(|program| hiqlite(program, &options)).transpose()?;
+    let hiqlite = options
+        .hiqlite
+        .as_ref()
+        .map(|program| hiqlite(program, &options))
+        .transpose()?;
     let directory = tempfile::tempdir_in(&options.directory)?;
     let initial = directory.path().join("initial");
     fs::create_dir(&initial)?;
     let file = initial.join(Sqlite::FILE);
     Connection::open(&file)?.execute_batch(&accounts::create(options.mebibytes))?;
     File::open(&file)?.sync_all()?;
-    let (alone, batched, copy) = (alone(&file, &options, 1)?, alone(&file, &options, 1000)?, copy(&file)?);
-    println!("| measure | {} MiB | details |\n|---|---|---|", options.mebibytes);
+    let (alone, batched, copy) = (
+        alone(&file, &options, 1)?,
+        alone(&file, &options, 1000)?,
+        copy(&file)?,
+    );
+    println!(
+        "| measure | {} MiB | details |\n|---|---|---|",
+        options.mebibytes
+    );
 
-    let mut bench = Benchmark { cluster: Cluster::new(directory)?, options, written: Arc::default() };
+    let mut bench = Benchmark {
+        cluster: Cluster::new(directory)?,
+        options,
+        written: Arc::default(),
+    };
     bench.cluster.start(1);
     bench.settle().await?;
     let rows_before = bench.count_history(1).await?;
@@ -253,10 +321,21 @@ async fn main() -> Result<(), Failure> {
     };
     let (sender, receiver) = (memory(1)?, memory(2)?.max(memory(3)?));
 
-    let (load::Outcome { per_second: live, latency }, written) = bench.live().await?;
-    let details =
-        format!("{live:.0}/s, with a p99 latency of {:.1} ms; alone {alone:.0}/s", latency.ms_at(0.99));
-    println!("| transactions/s of 64 clients, relative to SQLite alone | {:.2}× | {details} |", live / alone);
+    let (
+        load::Outcome {
+            per_second: live,
+            latency,
+        },
+        written,
+    ) = bench.live().await?;
+    let details = format!(
+        "{live:.0}/s, with a p99 latency of {:.1} ms; alone {alone:.0}/s",
+        latency.ms_at(0.99)
+    );
+    println!(
+        "| transactions/s of 64 clients, relative to SQLite alone | {:.2}× | {details} |",
+        live / alone
+    );
     let beside = hiqlite.map_or("- | needs --hiqlite".to_owned(), |rate| {
         format!("{:.2}× | hiqlite {rate:.0}/s", live / rate)
     });
@@ -264,7 +343,10 @@ async fn main() -> Result<(), Failure> {
     println!(
         "| bytes written per command byte; peak space beyond database and log | {written} | for each member |"
     );
-    println!("| restart after a crash | {:.2} s | a follower under load |", bench.restart().await?);
+    println!(
+        "| restart after a crash | {:.2} s | a follower under load |",
+        bench.restart().await?
+    );
     let catch_up = bench.catch_up().await?;
     println!(
         "| catch-up from the log, relative to the live rate | {:.1}× | {catch_up:.0}/s; SQLite alone with 1,000 per commit {batched:.0}/s |",
@@ -279,7 +361,9 @@ async fn main() -> Result<(), Failure> {
     );
     for id in 1..=3 {
         if bench.count_history(id).await? != rows_before + bench.written.load(Relaxed) {
-            return Err(format!("member {id} does not have each acknowledged transaction once").into());
+            return Err(
+                format!("member {id} does not have each acknowledged transaction once").into(),
+            );
         }
     }
     Ok(())

@@ -11,11 +11,26 @@ const FOREVER: &str = "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1
 #[tokio::test]
 async fn transaction_returns_rows_and_is_atomic() {
     let single = Single::start();
-    single.execute(&["CREATE TABLE t (id INTEGER PRIMARY KEY, v UNIQUE)"]).await.unwrap();
-    let values = [Value::Null, 7.into(), Value::Real(0.5), "a;\0b".into(), Value::Blob(vec![0, 255])];
+    single
+        .execute(&["CREATE TABLE t (id INTEGER PRIMARY KEY, v UNIQUE)"])
+        .await
+        .unwrap();
+    let values = [
+        Value::Null,
+        7.into(),
+        Value::Real(0.5),
+        "a;\0b".into(),
+        Value::Blob(vec![0, 255]),
+    ];
     for parameter in values {
-        let insert = Statement::new("INSERT INTO t (v) VALUES (?) RETURNING v").bind(parameter.clone());
-        let results = single.node.propose(Command::Transaction(vec![insert])).await.unwrap().unwrap();
+        let insert =
+            Statement::new("INSERT INTO t (v) VALUES (?) RETURNING v").bind(parameter.clone());
+        let results = single
+            .node
+            .propose(Command::Transaction(vec![insert]))
+            .await
+            .unwrap()
+            .unwrap();
         let result = &results[0];
         assert_eq!(
             (&result.columns[..], &result.rows[..], result.changed),
@@ -24,18 +39,27 @@ async fn transaction_returns_rows_and_is_atomic() {
     }
     single
         .assert_rejected(
-            &["INSERT INTO t (v) VALUES (8)", "INSERT OR FAIL INTO t (v) VALUES (9), (7)"],
+            &[
+                "INSERT INTO t (v) VALUES (8)",
+                "INSERT OR FAIL INTO t (v) VALUES (9), (7)",
+            ],
             "UNIQUE",
         )
         .await;
-    assert_eq!(value(single.query("SELECT count(*) FROM t").await), 5.into());
+    assert_eq!(
+        value(single.query("SELECT count(*) FROM t").await),
+        5.into()
+    );
     assert_eq!(single.execute(&["SELECT 1"]).await.unwrap()[0].changed, 0);
 }
 
 #[tokio::test]
 async fn invalid_statement_is_rejected_and_node_continues() {
     let single = Single::start();
-    single.execute(&["CREATE TABLE t (id INTEGER PRIMARY KEY)"]).await.unwrap();
+    single
+        .execute(&["CREATE TABLE t (id INTEGER PRIMARY KEY)"])
+        .await
+        .unwrap();
     for (sql, expected) in [
         ("SELEC 1", "syntax error"),
         ("SELECT * FROM missing", "no such table"),
@@ -46,11 +70,16 @@ async fn invalid_statement_is_rejected_and_node_continues() {
         ("INSERT INTO t VALUES ('text')", "mismatch"),
         ("SELECT abs(-9223372036854775807 - 1)", "overflow"),
         ("SELECT zeroblob(20000000)", "too big"),
-        (&format!("{FOREVER} SELECT zeroblob(1000) FROM n"), "result exceeds"),
+        (
+            &format!("{FOREVER} SELECT zeroblob(1000) FROM n"),
+            "result exceeds",
+        ),
     ] {
         single.assert_rejected(&[sql], expected).await;
     }
-    single.assert_rejected(&vec!["SELECT 1"; 1025], "statements").await;
+    single
+        .assert_rejected(&vec!["SELECT 1"; 1025], "statements")
+        .await;
 }
 
 #[tokio::test]
@@ -69,21 +98,36 @@ async fn function_that_differs_between_replicas_is_rejected() {
         "datetime(0, 'unixepoch', 'LocalTime')",
         "strftime('%H', '2020-01-01', 'utc')",
     ] {
-        single.assert_rejected(&[&format!("SELECT {call}")], "between replicas").await;
+        single
+            .assert_rejected(&[&format!("SELECT {call}")], "between replicas")
+            .await;
     }
-    single.execute(&["CREATE TABLE t (a, b DEFAULT (random()))"]).await.unwrap();
-    single.assert_rejected(&["INSERT INTO t (a) VALUES (1)"], "between replicas").await;
-    single.query("SELECT random(), datetime('now', 'localtime')").await.unwrap();
+    single
+        .execute(&["CREATE TABLE t (a, b DEFAULT (random()))"])
+        .await
+        .unwrap();
+    single
+        .assert_rejected(&["INSERT INTO t (a) VALUES (1)"], "between replicas")
+        .await;
+    single
+        .query("SELECT random(), datetime('now', 'localtime')")
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
 async fn now_is_log_time() {
     let single = Single::start();
-    single.execute(&["CREATE TABLE t (a, at DEFAULT CURRENT_TIMESTAMP)"]).await.unwrap();
+    single
+        .execute(&["CREATE TABLE t (a, at DEFAULT CURRENT_TIMESTAMP)"])
+        .await
+        .unwrap();
     let statements = [
         "SELECT datetime('now', 'subsec')",
         // The wall clock advances meanwhile.
-        &format!("{FOREVER} SELECT count(*) FROM (SELECT hex(zeroblob(20000 + i)) FROM n LIMIT 1000)"),
+        &format!(
+            "{FOREVER} SELECT count(*) FROM (SELECT hex(zeroblob(20000 + i)) FROM n LIMIT 1000)"
+        ),
         "SELECT datetime('NOW', 'subsec')",
         "SELECT datetime('subsec')",
         "SELECT datetime(CAST('now' AS BLOB), 'subsec')",
@@ -96,55 +140,120 @@ async fn now_is_log_time() {
     ];
     let mut results = single.execute(&statements).await.unwrap();
     results.remove(1);
-    assert!(results.iter().all(|result| result.rows == results[0].rows), "{results:#?}");
-    let Value::Text(now) = &results[0].rows[0][0] else { panic!("{results:?}") };
+    assert!(
+        results.iter().all(|result| result.rows == results[0].rows),
+        "{results:#?}"
+    );
+    let Value::Text(now) = &results[0].rows[0][0] else {
+        panic!("{results:?}")
+    };
     assert_eq!(
-        value(single.query(&format!("SELECT abs(unixepoch() - unixepoch('{now}')) < 600")).await),
+        value(
+            single
+                .query(&format!(
+                    "SELECT abs(unixepoch() - unixepoch('{now}')) < 600"
+                ))
+                .await
+        ),
         1.into()
     );
-    assert_eq!(value(single.execute(&["SELECT date('2024-02-28', '+1 day')"]).await), "2024-02-29".into());
-    single.assert_rejected(&["CREATE INDEX i ON t (date(at))"], "non-deterministic").await;
-    single.assert_rejected(&["ALTER TABLE t ADD COLUMN day AS (date(at))"], "non-deterministic").await;
+    assert_eq!(
+        value(
+            single
+                .execute(&["SELECT date('2024-02-28', '+1 day')"])
+                .await
+        ),
+        "2024-02-29".into()
+    );
+    single
+        .assert_rejected(&["CREATE INDEX i ON t (date(at))"], "non-deterministic")
+        .await;
+    single
+        .assert_rejected(
+            &["ALTER TABLE t ADD COLUMN day AS (date(at))"],
+            "non-deterministic",
+        )
+        .await;
 }
 
 async fn with_strict_schemas() -> Single {
     let single = Single::start();
     single
-        .execute(&["CREATE TABLE t (id INTEGER PRIMARY KEY, at)", "INSERT INTO t VALUES (1, '2999-01-01')"])
+        .execute(&[
+            "CREATE TABLE t (id INTEGER PRIMARY KEY, at)",
+            "INSERT INTO t VALUES (1, '2999-01-01')",
+        ])
         .await
         .unwrap();
-    eventually("the version is agreed", async || single.node.upgrade().agreed.machine == 1).await;
+    eventually("the version is agreed", async || {
+        single.node.upgrade().agreed.machine == 1
+    })
+    .await;
     single
 }
 
 #[tokio::test]
 async fn added_check_with_replaced_function_is_rejected() {
     let single = with_strict_schemas().await;
-    for check in ["at > datetime('now')", "at > CURRENT_TIMESTAMP", "RANDOM() NOT NULL"] {
+    for check in [
+        "at > datetime('now')",
+        "at > CURRENT_TIMESTAMP",
+        "RANDOM() NOT NULL",
+    ] {
         single
-            .assert_rejected(&[&format!("ALTER TABLE t ADD CONSTRAINT c CHECK ({check})")], "not authorized")
+            .assert_rejected(
+                &[&format!("ALTER TABLE t ADD CONSTRAINT c CHECK ({check})")],
+                "not authorized",
+            )
             .await;
     }
-    single.execute(&["ALTER TABLE t ADD CONSTRAINT c CHECK (length(at) = 10)"]).await.unwrap();
     single
-        .execute(&["CREATE TABLE u (at CHECK (at > datetime('now')), b)", "ALTER TABLE u RENAME b TO c"])
+        .execute(&["ALTER TABLE t ADD CONSTRAINT c CHECK (length(at) = 10)"])
         .await
         .unwrap();
-    single.execute(&["ALTER TABLE u ADD d DEFAULT 1", "ALTER TABLE u DROP c", "DROP TABLE u"]).await.unwrap();
+    single
+        .execute(&[
+            "CREATE TABLE u (at CHECK (at > datetime('now')), b)",
+            "ALTER TABLE u RENAME b TO c",
+        ])
+        .await
+        .unwrap();
+    single
+        .execute(&[
+            "ALTER TABLE u ADD d DEFAULT 1",
+            "ALTER TABLE u DROP c",
+            "DROP TABLE u",
+        ])
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
 async fn index_of_quoted_name_before_its_column_is_rejected() {
     let single = with_strict_schemas().await;
-    single.assert_rejected(&[r#"CREATE INDEX "by_email" ON "t" ("email")"#], "no such column").await;
-    single.execute(&[r#"ALTER TABLE "t" ADD "email""#, r#"UPDATE "t" SET "email" = 'a'"#]).await.unwrap();
+    single
+        .assert_rejected(
+            &[r#"CREATE INDEX "by_email" ON "t" ("email")"#],
+            "no such column",
+        )
+        .await;
+    single
+        .execute(&[
+            r#"ALTER TABLE "t" ADD "email""#,
+            r#"UPDATE "t" SET "email" = 'a'"#,
+        ])
+        .await
+        .unwrap();
 }
 
 #[tokio::test]
 async fn state_outside_of_replicated_tables_is_denied() {
     let single = Single::start();
     single
-        .execute(&["CREATE TABLE t (a)", "CREATE TABLE copy (key INTEGER PRIMARY KEY, value)"])
+        .execute(&[
+            "CREATE TABLE t (a)",
+            "CREATE TABLE copy (key INTEGER PRIMARY KEY, value)",
+        ])
         .await
         .unwrap();
     for sql in [
@@ -176,32 +285,69 @@ async fn state_outside_of_replicated_tables_is_denied() {
     ] {
         single.assert_rejected(&[sql], "cannot be replicated").await;
     }
-    single.assert_rejected(&["VACUUM"], "within a transaction").await;
-    single.assert_rejected(&["EXPLAIN SELECT * FROM t"], "page numbers").await;
-    single.assert_rejected(&["CREATE TABLE u (id REFERENCES quorate_members)"], "of the service").await;
+    single
+        .assert_rejected(&["VACUUM"], "within a transaction")
+        .await;
+    single
+        .assert_rejected(&["EXPLAIN SELECT * FROM t"], "page numbers")
+        .await;
+    single
+        .assert_rejected(
+            &["CREATE TABLE u (id REFERENCES quorate_members)"],
+            "of the service",
+        )
+        .await;
     let equal_names = "SELECT * FROM (SELECT 1 a, 1 a, 1 a, 1 a, 1 a, 1 a)";
     single.assert_rejected(&[equal_names], "same name").await;
-    single.assert_rejected(&[&format!("CREATE TABLE u AS {equal_names}")], "same name").await;
-    assert_eq!(value(single.execute(&["SELECT max(rootpage) FROM sqlite_schema"]).await), Value::Null);
-    for sql in ["INSERT INTO t VALUES (1)", "COMMIT", "CREATE TEMP TABLE u (a)", "PRAGMA query_only = OFF"] {
+    single
+        .assert_rejected(&[&format!("CREATE TABLE u AS {equal_names}")], "same name")
+        .await;
+    assert_eq!(
+        value(
+            single
+                .execute(&["SELECT max(rootpage) FROM sqlite_schema"])
+                .await
+        ),
+        Value::Null
+    );
+    for sql in [
+        "INSERT INTO t VALUES (1)",
+        "COMMIT",
+        "CREATE TEMP TABLE u (a)",
+        "PRAGMA query_only = OFF",
+    ] {
         let error = single.query(sql).await.unwrap_err().message;
-        assert!(error.contains("cannot write") || error.contains("not authorized"), "{sql}: {error}");
+        assert!(
+            error.contains("cannot write") || error.contains("not authorized"),
+            "{sql}: {error}"
+        );
     }
 }
 
 #[tokio::test]
 async fn schema_cannot_circumvent_checks() {
     let single = Single::start();
-    single.assert_rejected(&["CREATE VIEW pragma_function_list AS SELECT 1"], "could hide").await;
-    single.assert_rejected(&["CREATE TABLE pragma_table_info (a)"], "pragma_table_info").await;
-    single.assert_rejected(&["CREATE TABLE t (_rowid_)"], "hides the rowid").await;
+    single
+        .assert_rejected(
+            &["CREATE VIEW pragma_function_list AS SELECT 1"],
+            "could hide",
+        )
+        .await;
+    single
+        .assert_rejected(&["CREATE TABLE pragma_table_info (a)"], "pragma_table_info")
+        .await;
+    single
+        .assert_rejected(&["CREATE TABLE t (_rowid_)"], "hides the rowid")
+        .await;
     let drop_with_trigger = [
         "CREATE TABLE p (id INTEGER PRIMARY KEY)",
         "CREATE TABLE c (p REFERENCES p ON DELETE CASCADE)",
         "CREATE TRIGGER g AFTER DELETE ON c BEGIN DELETE FROM sqlite_sequence; END",
         "DROP TABLE p",
     ];
-    single.assert_rejected(&drop_with_trigger, "cannot be replicated").await;
+    single
+        .assert_rejected(&drop_with_trigger, "cannot be replicated")
+        .await;
 }
 
 #[tokio::test]
@@ -224,10 +370,17 @@ async fn ordinary_schema_changes_are_allowed() {
         "DROP VIEW v",
         "DROP TABLE u",
     ] {
-        single.execute(&[sql]).await.unwrap_or_else(|error| panic!("{sql}: {error}"));
+        single
+            .execute(&[sql])
+            .await
+            .unwrap_or_else(|error| panic!("{sql}: {error}"));
     }
     assert_eq!(
-        value(single.query("SELECT count(*) FROM sqlite_stat1 WHERE tbl LIKE 'quorate%'").await),
+        value(
+            single
+                .query("SELECT count(*) FROM sqlite_stat1 WHERE tbl LIKE 'quorate%'")
+                .await
+        ),
         0.into()
     );
 }
@@ -235,10 +388,12 @@ async fn ordinary_schema_changes_are_allowed() {
 #[tokio::test]
 async fn rollback_of_outer_transaction_keeps_other_commands_of_batch() {
     let single = Single::start();
-    let trigger =
-        "CREATE TRIGGER g BEFORE INSERT ON t WHEN NEW.a < 0 BEGIN SELECT RAISE(ROLLBACK, 'negative'); END";
+    let trigger = "CREATE TRIGGER g BEFORE INSERT ON t WHEN NEW.a < 0 BEGIN SELECT RAISE(ROLLBACK, 'negative'); END";
     single
-        .execute(&["CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE)", trigger])
+        .execute(&[
+            "CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a UNIQUE)",
+            trigger,
+        ])
         .await
         .unwrap();
     let unbounded = format!("{FOREVER} INSERT INTO t (a) SELECT i + 100 FROM n");
@@ -252,16 +407,28 @@ async fn rollback_of_outer_transaction_keeps_other_commands_of_batch() {
     let mut commands = vec![transaction(&["INSERT INTO t (a) VALUES (0)"])];
     for (number, (failure, _)) in (1..).zip(failures) {
         commands.push(transaction(&["CREATE TABLE lost (a)", failure]));
-        commands.push(transaction(&[&format!("INSERT INTO t (a) VALUES ({number})")]));
+        commands.push(transaction(&[&format!(
+            "INSERT INTO t (a) VALUES ({number})"
+        )]));
     }
     let outcomes = single.node.propose_batch(commands).await.unwrap();
     for (pair, (sql, expected)) in outcomes[1..].chunks(2).zip(failures) {
-        assert!(pair[0].as_ref().is_err_and(|error| error.message.contains(expected)), "{sql}: {pair:?}");
+        assert!(
+            pair[0]
+                .as_ref()
+                .is_err_and(|error| error.message.contains(expected)),
+            "{sql}: {pair:?}"
+        );
         assert!(pair[1].is_ok(), "{pair:?}");
     }
-    let rows = single.query("SELECT group_concat(id || '=' || a, ' ' ORDER BY id) FROM t").await;
+    let rows = single
+        .query("SELECT group_concat(id || '=' || a, ' ' ORDER BY id) FROM t")
+        .await;
     assert_eq!(value(rows), "1=0 2=1 3=2 4=3 5=4".into());
-    assert_eq!(value(single.query("SELECT count(*) FROM quorate_rejected").await), 4.into());
+    assert_eq!(
+        value(single.query("SELECT count(*) FROM quorate_rejected").await),
+        4.into()
+    );
     assert!(single.query("SELECT * FROM lost").await.is_err());
 }
 
@@ -274,36 +441,69 @@ async fn step_limit_ignores_earlier_runs_of_cached_statement() {
     }
     let unbounded = format!("{FOREVER} SELECT count(*) FROM n");
     single.assert_rejected(&[&unbounded], "steps").await;
-    assert!(single.query(&unbounded).await.unwrap_err().message.contains("steps"));
+    assert!(
+        single
+            .query(&unbounded)
+            .await
+            .unwrap_err()
+            .message
+            .contains("steps")
+    );
 }
 
 #[tokio::test]
 async fn foreign_key_is_immediate_or_rejected() {
     let single = Single::start();
     single
-        .execute(&["CREATE TABLE p (id INTEGER PRIMARY KEY)", "CREATE TABLE c (p REFERENCES p)"])
+        .execute(&[
+            "CREATE TABLE p (id INTEGER PRIMARY KEY)",
+            "CREATE TABLE c (p REFERENCES p)",
+        ])
         .await
         .unwrap();
-    single.assert_rejected(&["INSERT INTO c VALUES (1)"], "FOREIGN KEY").await;
+    single
+        .assert_rejected(&["INSERT INTO c VALUES (1)"], "FOREIGN KEY")
+        .await;
     let deferred = "REFERENCES p deferrable /**/ initially deferred";
     single
-        .assert_rejected(&[&format!("CREATE TABLE d (p {deferred})"), "INSERT INTO d VALUES (1)"], "deferred")
+        .assert_rejected(
+            &[
+                &format!("CREATE TABLE d (p {deferred})"),
+                "INSERT INTO d VALUES (1)",
+            ],
+            "deferred",
+        )
         .await;
-    single.assert_rejected(&[&format!("ALTER TABLE c ADD COLUMN q {deferred}")], "deferred").await;
-    single.assert_rejected(&["PRAGMA defer_foreign_keys = ON"], "cannot be replicated").await;
+    single
+        .assert_rejected(
+            &[&format!("ALTER TABLE c ADD COLUMN q {deferred}")],
+            "deferred",
+        )
+        .await;
+    single
+        .assert_rejected(&["PRAGMA defer_foreign_keys = ON"], "cannot be replicated")
+        .await;
 }
 
 #[tokio::test]
 async fn largest_rowid_is_rejected() {
     let single = Single::start();
-    single.execute(&["CREATE TABLE s (a)", "INSERT INTO s VALUES (1), (2)"]).await.unwrap();
     single
-        .execute(&["CREATE TABLE t (a)", "INSERT INTO t (rowid) VALUES (9223372036854775806)"])
+        .execute(&["CREATE TABLE s (a)", "INSERT INTO s VALUES (1), (2)"])
         .await
         .unwrap();
-    for sql in
-        ["INSERT INTO t VALUES (1), (2)", "INSERT INTO t SELECT * FROM s", "UPDATE t SET rowid = rowid + 1"]
-    {
+    single
+        .execute(&[
+            "CREATE TABLE t (a)",
+            "INSERT INTO t (rowid) VALUES (9223372036854775806)",
+        ])
+        .await
+        .unwrap();
+    for sql in [
+        "INSERT INTO t VALUES (1), (2)",
+        "INSERT INTO t SELECT * FROM s",
+        "UPDATE t SET rowid = rowid + 1",
+    ] {
         single.assert_rejected(&[sql], "rowid").await;
     }
 }
@@ -311,10 +511,19 @@ async fn largest_rowid_is_rejected() {
 #[test]
 fn existing_database_that_cannot_be_replicated_is_refused() {
     for (sql, expected) in [
-        ("CREATE TABLE t (a); INSERT INTO t (rowid) VALUES (9223372036854775807)", "rowid"),
-        ("CREATE TABLE t (a PRIMARY KEY REFERENCES t DEFERRABLE INITIALLY DEFERRED)", "deferred"),
+        (
+            "CREATE TABLE t (a); INSERT INTO t (rowid) VALUES (9223372036854775807)",
+            "rowid",
+        ),
+        (
+            "CREATE TABLE t (a PRIMARY KEY REFERENCES t DEFERRABLE INITIALLY DEFERRED)",
+            "deferred",
+        ),
         ("CREATE VIRTUAL TABLE t USING fts5 (a)", "virtual"),
-        ("CREATE TABLE t (a); CREATE INDEX i ON t (date(a))", "date functions"),
+        (
+            "CREATE TABLE t (a); CREATE INDEX i ON t (date(a))",
+            "date functions",
+        ),
     ] {
         let directory = tempfile::tempdir().unwrap();
         create_database(directory.path(), sql);
@@ -326,16 +535,38 @@ fn existing_database_that_cannot_be_replicated_is_refused() {
 #[tokio::test]
 async fn timer_with_invalid_sql_is_deleted_and_reported() {
     let single = Single::start();
-    single.execute(&["INSERT INTO quorate_timers VALUES (7, -1, CAST(x'ff' AS TEXT))"]).await.unwrap();
+    single
+        .execute(&["INSERT INTO quorate_timers VALUES (7, -1, CAST(x'ff' AS TEXT))"])
+        .await
+        .unwrap();
     let timers = "SELECT count(*) FROM quorate_timers";
-    eventually("the timer to fire", async || value(single.query(timers).await) == 0.into()).await;
+    eventually("the timer to fire", async || {
+        value(single.query(timers).await) == 0.into()
+    })
+    .await;
     assert_eq!(
-        value(single.query("SELECT group_concat(body ->> 'timer') FROM quorate_outbox").await),
+        value(
+            single
+                .query("SELECT group_concat(body ->> 'timer') FROM quorate_outbox")
+                .await
+        ),
         "7".into()
     );
-    single.node.propose(Command::Delivered(1)).await.unwrap().unwrap();
-    single.assert_rejected(&["INSERT INTO quorate_outbox VALUES (1, 'again')"], "reuse").await;
-    single.assert_rejected(&["INSERT INTO quorate_outbox VALUES (2, ''), (100002, '')"], "full").await;
+    single
+        .node
+        .propose(Command::Delivered(1))
+        .await
+        .unwrap()
+        .unwrap();
+    single
+        .assert_rejected(&["INSERT INTO quorate_outbox VALUES (1, 'again')"], "reuse")
+        .await;
+    single
+        .assert_rejected(
+            &["INSERT INTO quorate_outbox VALUES (2, ''), (100002, '')"],
+            "full",
+        )
+        .await;
 }
 
 #[tokio::test]
@@ -343,17 +574,32 @@ async fn rejection_before_oldest_kept_position_is_unknown() {
     let single = Single::start();
     let mut positions = Vec::new();
     for sql in ["invalid", "SELECT 1", "invalid", "SELECT 1"] {
-        let (index, _) = single.node.propose_indexed(transaction(&[sql])).await.unwrap();
+        let (index, _) = single
+            .node
+            .propose_indexed(transaction(&[sql]))
+            .await
+            .unwrap();
         positions.push(ChangePosition { index, offset: 0 });
     }
     let look_up = || {
         let positions = positions.clone();
         single.node.read(move |state| {
-            positions.iter().map(|at| state.was_rejected(*at).unwrap()).collect::<Vec<_>>()
+            positions
+                .iter()
+                .map(|at| state.was_rejected(*at).unwrap())
+                .collect::<Vec<_>>()
         })
     };
-    assert_eq!(look_up().await.unwrap(), [Some(true), Some(false), Some(true), Some(false)]);
+    assert_eq!(
+        look_up().await.unwrap(),
+        [Some(true), Some(false), Some(true), Some(false)]
+    );
     let other = rusqlite::Connection::open(crate::database_file(single.directory.path())).unwrap();
-    other.execute("DELETE FROM quorate_rejected WHERE number = 1", []).unwrap();
-    assert_eq!(look_up().await.unwrap(), [None, None, Some(true), Some(false)]);
+    other
+        .execute("DELETE FROM quorate_rejected WHERE number = 1", [])
+        .unwrap();
+    assert_eq!(
+        look_up().await.unwrap(),
+        [None, None, Some(true), Some(false)]
+    );
 }

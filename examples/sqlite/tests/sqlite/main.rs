@@ -26,10 +26,17 @@ struct Single {
 impl Single {
     fn start() -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let state =
-            OnDisk::open(directory.path(), |path| Sqlite::open_with_steps_max(path, 100_000)).unwrap();
-        let builder = Node::builder("single", 1, [1], state).engine::<Raft>().storage(MemoryLog::default());
-        let node = builder.transport(LocalNetwork::default().transport(1)).start().unwrap();
+        let state = OnDisk::open(directory.path(), |path| {
+            Sqlite::open_with_steps_max(path, 100_000)
+        })
+        .unwrap();
+        let builder = Node::builder("single", 1, [1], state)
+            .engine::<Raft>()
+            .storage(MemoryLog::default());
+        let node = builder
+            .transport(LocalNetwork::default().transport(1))
+            .start()
+            .unwrap();
         Self { node, directory }
     }
 
@@ -38,14 +45,19 @@ impl Single {
     }
 
     async fn query(&self, sql: &str) -> Outcome {
-        self.node.query(quorate::ReadLevel::Linearizable, vec![Statement::new(sql)]).await.unwrap()
+        self.node
+            .query(quorate::ReadLevel::Linearizable, vec![Statement::new(sql)])
+            .await
+            .unwrap()
     }
 
     /// Asserts that the transaction is rejected with a message that contains `expected`.
     async fn assert_rejected(&self, sql: &[&str], expected: &str) {
         let outcome = self.execute(sql).await;
         assert!(
-            outcome.as_ref().is_err_and(|error| error.message.contains(expected)),
+            outcome
+                .as_ref()
+                .is_err_and(|error| error.message.contains(expected)),
             "{sql:?}: {outcome:?}"
         );
     }
@@ -63,11 +75,17 @@ fn value(outcome: Outcome) -> Value {
 /// Creates a database without quorate.
 fn create_database(directory: &Path, sql: &str) {
     std::fs::create_dir_all(directory).unwrap();
-    Connection::open(directory.join(Sqlite::FILE)).unwrap().execute_batch(sql).unwrap();
+    Connection::open(directory.join(Sqlite::FILE))
+        .unwrap()
+        .execute_batch(sql)
+        .unwrap();
 }
 
 /// Returns the file of the current database in the directory of an `OnDisk`.
 fn database_file(state: &Path) -> std::path::PathBuf {
-    let files = state.read_dir().unwrap().map(|entry| entry.unwrap().path().join(Sqlite::FILE));
+    let files = state
+        .read_dir()
+        .unwrap()
+        .map(|entry| entry.unwrap().path().join(Sqlite::FILE));
     files.filter(|file| file.exists()).min().unwrap()
 }

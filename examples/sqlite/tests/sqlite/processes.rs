@@ -51,17 +51,26 @@ struct Cluster {
 /// Starts the receiver of the webhook, and returns its URL. The receiver fails its first call.
 async fn receive_webhook(calls: Calls) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, has_failed) =
-        (format!("http://{}/hook", listener.local_addr().unwrap()), Arc::new(AtomicBool::new(false)));
+    let (url, has_failed) = (
+        format!("http://{}/hook", listener.local_addr().unwrap()),
+        Arc::new(AtomicBool::new(false)),
+    );
     let receive = async move |headers: HeaderMap, body: String| {
         if !has_failed.swap(true, Relaxed) {
             return StatusCode::INTERNAL_SERVER_ERROR;
         }
-        calls.lock().unwrap().push((headers["idempotency-key"].to_str().unwrap().to_owned(), body));
+        calls.lock().unwrap().push((
+            headers["idempotency-key"].to_str().unwrap().to_owned(),
+            body,
+        ));
         StatusCode::OK
     };
     tokio::spawn(
-        axum::serve(listener, axum::Router::new().route("/hook", axum::routing::post(receive))).into_future(),
+        axum::serve(
+            listener,
+            axum::Router::new().route("/hook", axum::routing::post(receive)),
+        )
+        .into_future(),
     );
     url
 }
@@ -73,39 +82,72 @@ impl Cluster {
         create_database(&members.path("initial"), INITIAL);
         let calls = Calls::default();
         let webhook = receive_webhook(calls.clone()).await;
-        let mut cluster = Self { members, name: cluster_name(), engine, webhook, calls };
+        let mut cluster = Self {
+            members,
+            name: cluster_name(),
+            engine,
+            webhook,
+            calls,
+        };
         (1..=3).for_each(|id| cluster.start_member(id));
         cluster
     }
 
     fn program(&self) -> Program {
         let members = self.members.address_list(1..=3, "client");
-        let arguments = format!("--secret secret --cluster {} --members {members}", self.name);
-        self.members.command_for(1, env!("CARGO_BIN_EXE_replicated-sqlite"), &arguments)
+        let arguments = format!(
+            "--secret secret --cluster {} --members {members}",
+            self.name
+        );
+        self.members
+            .command_for(1, env!("CARGO_BIN_EXE_replicated-sqlite"), &arguments)
     }
 
     fn start_member(&mut self, id: u64) {
-        let own =
-            self.members.expand(id, "serve {id} --data {id} --listen {host}:{client} --feed {host}:{feed}");
+        let own = self.members.expand(
+            id,
+            "serve {id} --data {id} --listen {host}:{client} --feed {host}:{feed}",
+        );
         let mut program = self.program();
-        program.args(own.split(' ')).args(["--engine", self.engine, "--webhook", &self.webhook]);
+        program
+            .args(own.split(' '))
+            .args(["--engine", self.engine, "--webhook", &self.webhook]);
         program.args(["--peers", &self.members.address_list(1..=id.max(3), "peer")]);
-        self.members
-            .launch(id, program.args(if id == 4 { &["--join"][..] } else { &["--initial", "initial"] }));
+        self.members.launch(
+            id,
+            program.args(if id == 4 {
+                &["--join"][..]
+            } else {
+                &["--initial", "initial"]
+            }),
+        );
     }
 
     /// Runs the program as a client, and returns its output.
     async fn run(&self, arguments: &[&str]) -> String {
-        let output = tokio::process::Command::from(self.program()).args(arguments).output().await.unwrap();
-        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        let output = tokio::process::Command::from(self.program())
+            .args(arguments)
+            .output()
+            .await
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{arguments:?}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// Runs `quorate` against member 1, and returns its output.
     async fn quorate(&self, arguments: &str) -> String {
         let arguments = format!("--secret-file secret --endpoint {{host}}:{{client}} {arguments}");
-        let quorate = self.members.command_for(1, tests::programs::operator_tool(), &arguments);
-        let output = tokio::process::Command::from(quorate).output().await.unwrap();
+        let quorate = self
+            .members
+            .command_for(1, tests::programs::operator_tool(), &arguments);
+        let output = tokio::process::Command::from(quorate)
+            .output()
+            .await
+            .unwrap();
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     }
 
@@ -114,7 +156,11 @@ impl Cluster {
         self.members.kill_all();
         let path = |name| self.members.path(name);
         fs::rename(path("1"), path(survivor)).unwrap();
-        ["2", "3"].map(path).iter().try_for_each(fs::remove_dir_all).unwrap();
+        ["2", "3"]
+            .map(path)
+            .iter()
+            .try_for_each(fs::remove_dir_all)
+            .unwrap();
     }
 
     /// Starts a new cluster, after `quorate` has created each member with `command`, in which `{id}` stands for the member's ID.
@@ -123,7 +169,10 @@ impl Cluster {
         for id in 1..=3 {
             let command = command.replace("{id}", &id.to_string());
             let done = self
-                .quorate(&format!("{command} --new-cluster {} --initial-members 1,2,3 --id {id}", self.name))
+                .quorate(&format!(
+                    "{command} --new-cluster {} --initial-members 1,2,3 --id {id}",
+                    self.name
+                ))
                 .await;
             assert!(done.contains("Done:"), "{done}");
             self.start_member(id);
@@ -135,21 +184,30 @@ impl Cluster {
     }
 
     fn client(&self, ids: impl IntoIterator<Item = u64>) -> Client<OnDisk<Sqlite>> {
-        let members: Vec<_> = ids.into_iter().map(|id| (id, self.members.address(id, "client"))).collect();
+        let members: Vec<_> = ids
+            .into_iter()
+            .map(|id| (id, self.members.address(id, "client")))
+            .collect();
         let members = Remote::members_with_secret(self.name.clone(), members, self.secret());
         Client::with_config(members, ClientConfig::default().request_timeout(TIMEOUT))
     }
 
     async fn status(&self, cluster: String, id: u64) -> Option<Status> {
-        let admin = AdminClient::remote(cluster, [self.members.address(id, "client")], Some(self.secret()));
+        let admin = AdminClient::remote(
+            cluster,
+            [self.members.address(id, "client")],
+            Some(self.secret()),
+        );
         admin.statuses().await.remove(0).1.ok()
     }
 
     /// Returns the status code and the body of a page of the feed.
     async fn page(&self, id: u64, from: &str) -> (u16, String) {
         let address = self.members.address(id, "feed");
-        let response =
-            eventually("the feed", async || http::get(&address, &format!("/changes/{from}"))).await;
+        let response = eventually("the feed", async || {
+            http::get(&address, &format!("/changes/{from}"))
+        })
+        .await;
         let (status, body) = http::status_and_body(&response);
         (status, body.to_owned())
     }
@@ -180,7 +238,8 @@ impl Cluster {
 fn transfer(account: i64, amount: i64) -> Command {
     Command::Transaction(vec![
         Statement::new("INSERT INTO transfers (account) VALUES (?)").bind(account),
-        Statement::new("UPDATE OR ROLLBACK accounts SET balance = balance - ? WHERE id = 0").bind(amount),
+        Statement::new("UPDATE OR ROLLBACK accounts SET balance = balance - ? WHERE id = 0")
+            .bind(amount),
         Statement::new("UPDATE accounts SET balance = balance + 1 WHERE id = ?").bind(account),
     ])
 }
@@ -191,21 +250,40 @@ async fn members_serve_timer_webhook_and_feed<E: Engine>() {
     let select = async |sql: &str| client.query(&vec![Statement::new(sql)]).await.unwrap();
     let timer = r#"["INSERT INTO quorate_timers VALUES (1, (unixepoch() + 2) * 1000, ?) RETURNING id",
                     "INSERT INTO alarms VALUES (datetime('subsec'))"]"#;
-    client.execute(&transaction(&["SELECT 1"])).await.unwrap().unwrap();
-    let Value::Text(feed_start) = value(select("SELECT next FROM quorate_feed").await) else { panic!() };
+    client
+        .execute(&transaction(&["SELECT 1"]))
+        .await
+        .unwrap()
+        .unwrap();
+    let Value::Text(feed_start) = value(select("SELECT next FROM quorate_feed").await) else {
+        panic!()
+    };
     let output: Json = serde_json::from_str(&cluster.run(&["execute", timer]).await).unwrap();
-    assert_eq!(output, json!({ "columns": ["id"], "rows": [[1]], "changed": 1 }));
+    assert_eq!(
+        output,
+        json!({ "columns": ["id"], "rows": [[1]], "changed": 1 })
+    );
 
     for number in 0..TRANSFERS {
-        client.execute(&transfer(number % 4 + 1, 1)).await.unwrap().unwrap();
+        client
+            .execute(&transfer(number % 4 + 1, 1))
+            .await
+            .unwrap()
+            .unwrap();
         if number % 10 == 0 {
-            client.execute(&transfer(1, 2_000_000)).await.unwrap().unwrap_err();
+            client
+                .execute(&transfer(1, 2_000_000))
+                .await
+                .unwrap()
+                .unwrap_err();
         }
     }
     // Leaderless Paxos has a fixed membership. Only a snapshot can give the new member the initial rows.
     if E::CAPABILITIES.membership_change {
         cluster.start_member(4);
-        cluster.run(&["add", "4", &cluster.members.address(4, "peer")]).await;
+        cluster
+            .run(&["add", "4", &cluster.members.address(4, "peer")])
+            .await;
         assert_eq!(cluster.page(4, &feed_start).await.0, 410);
     }
 
@@ -215,12 +293,23 @@ async fn members_serve_timer_webhook_and_feed<E: Engine>() {
         .into_iter()
         .map(|id| format!("{id} 1 {}", cluster.members.address(id, "client")))
         .collect();
-    let listed = "SELECT group_concat(concat_ws(' ', id, is_voter, client_address)) FROM quorate_members";
-    eventually("labels", async || value(select(listed).await) == (*members.join(",")).into()).await;
-    let pending = "SELECT (SELECT count(*) FROM quorate_timers) + (SELECT count(*) FROM quorate_outbox)";
-    eventually("timer and outbox", async || value(select(pending).await) == 0.into()).await;
+    let listed =
+        "SELECT group_concat(concat_ws(' ', id, is_voter, client_address)) FROM quorate_members";
+    eventually("labels", async || {
+        value(select(listed).await) == (*members.join(",")).into()
+    })
+    .await;
+    let pending =
+        "SELECT (SELECT count(*) FROM quorate_timers) + (SELECT count(*) FROM quorate_outbox)";
+    eventually("timer and outbox", async || {
+        value(select(pending).await) == 0.into()
+    })
+    .await;
     assert_eq!(value(select("SELECT count(*) FROM alarms").await), 1.into());
-    assert_eq!(value(select("SELECT count(*) FROM transfers").await), TRANSFERS.into());
+    assert_eq!(
+        value(select("SELECT count(*) FROM transfers").await),
+        TRANSFERS.into()
+    );
     assert_eq!(
         value(select("SELECT balance FROM accounts WHERE id = 0").await),
         (1_000_000 - TRANSFERS).into()
@@ -228,10 +317,21 @@ async fn members_serve_timer_webhook_and_feed<E: Engine>() {
     assert_events_arrived_in_order(&cluster.calls);
 
     cluster.run(&["execute", "SELECT 'end'"]).await;
-    let accounts = select("SELECT account FROM transfers ORDER BY id").await.unwrap().remove(0).rows.concat();
-    assert_eq!(cluster.transfers_in_feed(feed_start, "SELECT 'end'").await, accounts);
+    let accounts = select("SELECT account FROM transfers ORDER BY id")
+        .await
+        .unwrap()
+        .remove(0)
+        .rows
+        .concat();
+    assert_eq!(
+        cluster.transfers_in_feed(feed_start, "SELECT 'end'").await,
+        accounts
+    );
     assert_replicas_are_equal(&cluster).await;
-    assert!(cluster.status("sqlite-3.0.0".to_owned(), 1).await.is_none(), "another version is refused");
+    assert!(
+        cluster.status("sqlite-3.0.0".to_owned(), 1).await.is_none(),
+        "another version is refused"
+    );
     cluster.members.terminate(1);
 }
 
@@ -249,38 +349,91 @@ fn assert_events_arrived_in_order(calls: &Calls) {
 
 async fn assert_replicas_are_equal(cluster: &Cluster) {
     // Each member publishes its client address after its start. That write must not fall between the reads below.
-    let unpublished = vec![Statement::new("SELECT id FROM quorate_members WHERE client_address IS NULL")];
+    let unpublished = vec![Statement::new(
+        "SELECT id FROM quorate_members WHERE client_address IS NULL",
+    )];
     eventually("the client addresses", async || {
-        cluster.client([1]).query(&unpublished).await.unwrap().unwrap()[0].rows.is_empty()
+        cluster
+            .client([1])
+            .query(&unpublished)
+            .await
+            .unwrap()
+            .unwrap()[0]
+            .rows
+            .is_empty()
     })
     .await;
-    let tables =
-        ["accounts", "transfers", "alarms", "quorate_members", "quorate_rejected", "sqlite_sequence"];
-    let query = tables.map(|table| Statement::new(format!("SELECT * FROM {table}"))).to_vec();
+    let tables = [
+        "accounts",
+        "transfers",
+        "alarms",
+        "quorate_members",
+        "quorate_rejected",
+        "sqlite_sequence",
+    ];
+    let query = tables
+        .map(|table| Statement::new(format!("SELECT * FROM {table}")))
+        .to_vec();
     let expected = cluster.client([1]).query(&query).await.unwrap().unwrap();
     for id in cluster.members.running() {
-        assert_eq!(cluster.client([id]).query(&query).await.unwrap().unwrap(), expected, "member {id}");
+        assert_eq!(
+            cluster.client([id]).query(&query).await.unwrap().unwrap(),
+            expected,
+            "member {id}"
+        );
     }
 }
 
 async fn database_is_recovered_and_restored<E: Engine>() {
     let mut cluster = Cluster::start(E::NAME.0).await;
     let add = async |cluster: &Cluster, amount: i64| {
-        let sql = format!("UPDATE accounts SET balance = balance + {amount} WHERE id = 1 RETURNING balance");
-        value(cluster.client([1]).execute(&transaction(&[&sql])).await.unwrap())
+        let sql = format!(
+            "UPDATE accounts SET balance = balance + {amount} WHERE id = 1 RETURNING balance"
+        );
+        value(
+            cluster
+                .client([1])
+                .execute(&transaction(&[&sql]))
+                .await
+                .unwrap(),
+        )
     };
     assert_eq!(add(&cluster, 1).await, 1.into());
-    assert!(cluster.quorate("backup backup").await.contains("backup of cluster"));
-    assert!(cluster.quorate("snapshot").await.contains("covers everything"));
+    assert!(
+        cluster
+            .quorate("backup backup")
+            .await
+            .contains("backup of cluster")
+    );
+    assert!(
+        cluster
+            .quorate("snapshot")
+            .await
+            .contains("covers everything")
+    );
     assert_eq!(add(&cluster, 10).await, 11.into());
     cluster.lose_majority("survivor");
 
     let shown = cluster.quorate("recover survivor").await;
-    let accepted = format!("--accept-loss-of {}", shown.split_whitespace().next_back().unwrap());
-    let refused =
-        cluster.quorate(&format!("recover survivor/log {accepted} --new-cluster new --into 1")).await;
-    assert!(refused.contains("holds only the log of a state on disk"), "{refused}");
-    cluster.start_anew("second", &format!("recover survivor {accepted} --into {{id}}")).await;
+    let accepted = format!(
+        "--accept-loss-of {}",
+        shown.split_whitespace().next_back().unwrap()
+    );
+    let refused = cluster
+        .quorate(&format!(
+            "recover survivor/log {accepted} --new-cluster new --into 1"
+        ))
+        .await;
+    assert!(
+        refused.contains("holds only the log of a state on disk"),
+        "{refused}"
+    );
+    cluster
+        .start_anew(
+            "second",
+            &format!("recover survivor {accepted} --into {{id}}"),
+        )
+        .await;
     assert_eq!(add(&cluster, 100).await, 111.into());
     cluster.members.kill_all();
     (1..=3).for_each(|id| cluster.start_member(id));
@@ -288,7 +441,9 @@ async fn database_is_recovered_and_restored<E: Engine>() {
     assert_replicas_are_equal(&cluster).await;
 
     cluster.lose_majority("unused");
-    cluster.start_anew("third", "restore backup --into {id}/log").await;
+    cluster
+        .start_anew("third", "restore backup --into {id}/log")
+        .await;
     assert_eq!(add(&cluster, 1000).await, 1001.into());
     assert_replicas_are_equal(&cluster).await;
 }

@@ -40,12 +40,17 @@ fn tables(database: &Sqlite) -> Vec<Option<Vec<Rows>>> {
         "quorate_feed",
     ];
     let select = |name| Statement::new(format!("SELECT * FROM {name} ORDER BY rowid"));
-    names.into_iter().map(|name| database.query(vec![select(name)]).ok()).collect()
+    names
+        .into_iter()
+        .map(|name| database.query(vec![select(name)]).ok())
+        .collect()
 }
 
 #[test]
 fn service_under_faults_keeps_replicas_equal() {
-    let counts = Service::on_disk(Sqlite::open, command, tables).with_outbox().simulate::<Raft>(0..2);
+    let counts = Service::on_disk(Sqlite::open, command, tables)
+        .with_outbox()
+        .simulate::<Raft>(0..2);
     assert!(counts["timers fired"] > 0, "{counts:?}");
 }
 

@@ -19,9 +19,16 @@ use crate::partitions::cluster::Cluster;
 use crate::text::{printable, printable_lines};
 
 /// Writes a backup to `file`, which appears only once the backup is complete.
-pub(super) async fn write(cluster: &Cluster<'_>, file: &Path, overwrite: bool) -> Result<(), Failure> {
+pub(super) async fn write(
+    cluster: &Cluster<'_>,
+    file: &Path,
+    overwrite: bool,
+) -> Result<(), Failure> {
     let summary = store(file, overwrite, async |out: File, name: &str| {
-        let table = cluster.table().await.map_err(|failure| failure.explanation)?;
+        let table = cluster
+            .table()
+            .await
+            .map_err(|failure| failure.explanation)?;
         let (to, from) = duplex(paced::PIECE_BYTES);
         let to = WithProgress::counting(to);
         let backup = async {
@@ -46,16 +53,28 @@ pub(super) async fn write(cluster: &Cluster<'_>, file: &Path, overwrite: bool) -
 
 /// Verifies a backup by reading it completely, and prints its metadata.
 pub(super) async fn check(file: &Path, options: &Options) -> Result<(), Failure> {
-    Ok(print(&description(&verify(&mut open(file).await?, file).await?, file, options))?)
+    Ok(print(&description(
+        &verify(&mut open(file).await?, file).await?,
+        file,
+        options,
+    ))?)
 }
 
 /// Verifies the backup, and restores it. With `should_abort`, drops the data of an incomplete restore instead.
-pub(super) async fn restore(cluster: &Cluster<'_>, file: &Path, should_abort: bool) -> Result<(), Failure> {
+pub(super) async fn restore(
+    cluster: &Cluster<'_>,
+    file: &Path,
+    should_abort: bool,
+) -> Result<(), Failure> {
     let mut from = open_repeatable(file).await?;
     let summary = verify(&mut from, file).await?;
     let result = match (cluster.table().await?, should_abort) {
         (Some(table), false) => table.restore_with_outcome(&summary, from).await.map(Some),
-        (None, false) => cluster.admin.restore_with_outcome(&summary, from).await.map(Some),
+        (None, false) => cluster
+            .admin
+            .restore_with_outcome(&summary, from)
+            .await
+            .map(Some),
         (Some(table), true) => table.abort_restore(&summary).await.map(|()| None),
         (None, true) => cluster.admin.abort_restore(&summary).await.map(|()| None),
     };
@@ -66,8 +85,9 @@ pub(super) async fn restore(cluster: &Cluster<'_>, file: &Path, should_abort: bo
         error => error.explain().into(),
     })?;
     if should_abort {
-        return cluster
-            .print_done("No restore of this backup is in progress. The partitions have none of its data.");
+        return cluster.print_done(
+            "No restore of this backup is in progress. The partitions have none of its data.",
+        );
     }
     let done = match restored {
         _ if cluster.options.json => "",
@@ -83,7 +103,10 @@ async fn verify(from: &mut WithProgress<File>, file: &Path) -> Result<Summary, E
     Summary::verify(from).await.map_err(|error| match error {
         Error::File(quorate::backup::BackupError::NotABackup) => {
             let remedy = "`quorate backup --check` reads the backup of a single group";
-            error.explain().with_context(name_of(file)).with_remedy(remedy)
+            error
+                .explain()
+                .with_context(name_of(file))
+                .with_remedy(remedy)
         }
         error => error.explain().with_context(name_of(file)),
     })
@@ -92,7 +115,11 @@ async fn verify(from: &mut WithProgress<File>, file: &Path) -> Result<Summary, E
 fn description(summary: &Summary, file: &Path, options: &Options) -> String {
     let file = file.display().to_string();
     if !options.json {
-        return format!("{}: {}", printable(&file), printable_lines(&summary.to_string()));
+        return format!(
+            "{}: {}",
+            printable(&file),
+            printable_lines(&summary.to_string())
+        );
     }
     let json = json!({
         "file": file,

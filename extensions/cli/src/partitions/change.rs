@@ -32,28 +32,48 @@ pub(super) async fn move_replica(
     from: NodeId,
     to: NodeId,
 ) -> Result<(), Failure> {
-    with_spinner("the replica moves", cluster.admin.move_replica(group, from, to)).await?;
-    cluster.print_done(&format!("Group {group} has moved from host {from} to host {to}."))
+    with_spinner(
+        "the replica moves",
+        cluster.admin.move_replica(group, from, to),
+    )
+    .await?;
+    cluster.print_done(&format!(
+        "Group {group} has moved from host {from} to host {to}."
+    ))
 }
 
-pub(super) async fn transfer(cluster: &Cluster<'_>, group: GroupId, to: NodeId) -> Result<(), Failure> {
+pub(super) async fn transfer(
+    cluster: &Cluster<'_>,
+    group: GroupId,
+    to: NodeId,
+) -> Result<(), Failure> {
     cluster.admin.transfer_leader(group, to).await?;
     cluster.print_done(&format!("Host {to} leads group {group}."))
 }
 
-pub(super) async fn add_host(cluster: &Cluster<'_>, host: NodeId, address: &str) -> Result<(), Failure> {
+pub(super) async fn add_host(
+    cluster: &Cluster<'_>,
+    host: NodeId,
+    address: &str,
+) -> Result<(), Failure> {
     cluster.admin.add_host(host, address).await?;
-    cluster.print_done(&format!("Host {host} belongs to the cluster. {RUN_PLAN} gives it replicas."))
+    cluster.print_done(&format!(
+        "Host {host} belongs to the cluster. {RUN_PLAN} gives it replicas."
+    ))
 }
 
 pub(super) async fn drain(cluster: &Cluster<'_>, host: NodeId) -> Result<(), Failure> {
     cluster.admin.drain(host).await?;
-    cluster.print_done(&format!("Host {host} is draining. {RUN_PLAN} moves its replicas away."))
+    cluster.print_done(&format!(
+        "Host {host} is draining. {RUN_PLAN} moves its replicas away."
+    ))
 }
 
 pub(super) async fn remove_host(cluster: &Cluster<'_>, host: NodeId) -> Result<(), Failure> {
     cluster.admin.remove_host(host).await?;
-    cluster.print_done(&format!("Host {host} no longer belongs to the cluster. Shut it down."))
+    cluster.print_done(&format!(
+        "Host {host} no longer belongs to the cluster. Shut it down."
+    ))
 }
 
 pub(super) async fn replace_host(
@@ -62,7 +82,11 @@ pub(super) async fn replace_host(
     new: NodeId,
     address: &str,
 ) -> Result<(), Failure> {
-    with_spinner("the replicas move", cluster.admin.replace_host(old, new, address)).await?;
+    with_spinner(
+        "the replicas move",
+        cluster.admin.replace_host(old, new, address),
+    )
+    .await?;
     cluster.print_done(&format!("Host {new} has replaced host {old}."))
 }
 
@@ -76,8 +100,7 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
     if should_run && has_moves {
         with_spinner("the replicas move", cluster.admin.run(&plan)).await?;
     }
-    let step =
-        |it: &Move| json!({ "group": it.group.0, "from": it.from.to_string(), "to": it.to.to_string() });
+    let step = |it: &Move| json!({ "group": it.group.0, "from": it.from.to_string(), "to": it.to.to_string() });
     let text = match (is_json, has_moves, should_run) {
         (true, ..) => format!(
             "{}\n",
@@ -87,8 +110,10 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
         (false, true, false) => format!("Nothing has moved. {RUN_PLAN} executes the plan.\n"),
         (false, true, true) => "All moves are complete.\n".to_owned(),
     };
-    print(&text)
-        .map_err(|text| Failure { explanation: text.into(), may_have_happened: should_run && has_moves })
+    print(&text).map_err(|text| Failure {
+        explanation: text.into(),
+        may_have_happened: should_run && has_moves,
+    })
 }
 
 /// Waits until the map is settled. Prints the reason for waiting to standard error whenever the reason changes.
@@ -96,7 +121,9 @@ pub(super) async fn wait(cluster: &Cluster<'_>, timeout: Duration) -> Result<(),
     let (start, mut shown) = (Instant::now(), String::new());
     loop {
         let reason = match cluster.admin.current_map().await {
-            Ok(map) if map.is_settled() => return cluster.print_done("No split or move is in progress."),
+            Ok(map) if map.is_settled() => {
+                return cluster.print_done("No split or move is in progress.");
+            }
             Ok(map) => work_in(&map),
             Err(Error::Unavailable { reason }) => reason,
             Err(error) => return Err(error.into()),
@@ -118,9 +145,19 @@ fn work_in(map: &Map) -> String {
     if !map.is_ready() {
         return "the partitions are bootstrapping".to_owned();
     }
-    let splits = map.partitions().iter().filter(|partition| partition.split.is_some()).count();
-    let groups = map.partitions().iter().map(|partition| partition.group).chain([GroupId::ZERO]);
-    let moves =
-        groups.filter_map(|group| map.placement(group)).filter(|placement| !placement.is_settled()).count();
+    let splits = map
+        .partitions()
+        .iter()
+        .filter(|partition| partition.split.is_some())
+        .count();
+    let groups = map
+        .partitions()
+        .iter()
+        .map(|partition| partition.group)
+        .chain([GroupId::ZERO]);
+    let moves = groups
+        .filter_map(|group| map.placement(group))
+        .filter(|placement| !placement.is_settled())
+        .count();
     format!("splits in progress: {splits}; moves in progress: {moves}")
 }

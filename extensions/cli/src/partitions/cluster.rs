@@ -22,8 +22,17 @@ impl<'a> Cluster<'a> {
     /// Creates the clients for the endpoints that `options` name.
     pub(super) fn new(options: &'a Options) -> Result<Self, Explanation> {
         let (credentials, endpoints) = (options.credentials.read()?, options.endpoints()?);
-        let admin = PartitionsAdmin::remote(&options.cluster, endpoints.iter().copied(), credentials.clone());
-        Ok(Self { admin, endpoints, credentials, options })
+        let admin = PartitionsAdmin::remote(
+            &options.cluster,
+            endpoints.iter().copied(),
+            credentials.clone(),
+        );
+        Ok(Self {
+            admin,
+            endpoints,
+            credentials,
+            options,
+        })
     }
 
     /// Opens the cluster's table, or returns `None` for plain partitions.
@@ -31,15 +40,26 @@ impl<'a> Cluster<'a> {
         if !self.admin.is_table().await? {
             return Ok(None);
         }
-        let builder =
-            RemotePartitions::<Tablet>::builder(&self.options.cluster, self.endpoints.iter().copied());
-        let partitions = builder.credentials(self.credentials.clone()).connect().await?;
-        Ok(Some(Table::remote(partitions).map_err(|error| error.to_string())?))
+        let builder = RemotePartitions::<Tablet>::builder(
+            &self.options.cluster,
+            self.endpoints.iter().copied(),
+        );
+        let partitions = builder
+            .credentials(self.credentials.clone())
+            .connect()
+            .await?;
+        Ok(Some(
+            Table::remote(partitions).map_err(|error| error.to_string())?,
+        ))
     }
 
     /// Prints the result of a change.
     pub(super) fn print_done(&self, done: &str) -> Result<(), Failure> {
-        let line = if self.options.json { json!({ "done": done }).to_string() } else { done.to_owned() };
+        let line = if self.options.json {
+            json!({ "done": done }).to_string()
+        } else {
+            done.to_owned()
+        };
         print(&format!("{line}\n")).map_err(Failure::after_change)
     }
 }

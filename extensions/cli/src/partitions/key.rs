@@ -12,8 +12,9 @@ pub(super) fn parse(text: &str, is_hex: bool) -> Result<Key, String> {
         });
     }
     let key = unescape(text.as_bytes());
-    key.map(Key::from)
-        .ok_or_else(|| format!(r#"invalid key "{text}": the escapes are \xNN, \n, \r, \t, \", \' and \\"#))
+    key.map(Key::from).ok_or_else(|| {
+        format!(r#"invalid key "{text}": the escapes are \xNN, \n, \r, \t, \", \' and \\"#)
+    })
 }
 
 fn unescape(mut text: &[u8]) -> Option<Vec<u8>> {
@@ -49,15 +50,27 @@ mod tests {
     fn parse_text_and_hex_give_same_bytes() {
         let key = Ok(Key::from(&b"a\xc3\xbc\x00\\"[..]));
         assert_eq!(
-            [parse(r"aü\x00\\", false), parse("61c3BC005c", true), parse("0x61c3bc005c", true)],
+            [
+                parse(r"aü\x00\\", false),
+                parse("61c3BC005c", true),
+                parse("0x61c3bc005c", true)
+            ],
             [(); 3].map(|()| key.clone())
         );
     }
 
     #[test]
     fn parse_invalid_escape_or_digit_fails() {
-        assert!([r"a\", r"\q", r"\x1", r"\x+1", r"\xü"].iter().all(|text| parse(text, false).is_err()));
-        assert!(["6", "6g", "+1", "ü"].iter().all(|text| parse(text, true).is_err()));
+        assert!(
+            [r"a\", r"\q", r"\x1", r"\x+1", r"\xü"]
+                .iter()
+                .all(|text| parse(text, false).is_err())
+        );
+        assert!(
+            ["6", "6g", "+1", "ü"]
+                .iter()
+                .all(|text| parse(text, true).is_err())
+        );
     }
 
     proptest! {

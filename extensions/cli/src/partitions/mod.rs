@@ -21,7 +21,10 @@ use crate::options::Options;
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        Self { explanation: error.explain(), may_have_happened: error.may_have_happened() }
+        Self {
+            explanation: error.explain(),
+            may_have_happened: error.may_have_happened(),
+        }
     }
 }
 
@@ -38,7 +41,9 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<ExitCo
             let cause = "the options that select partitions apply only without a subcommand";
             return Err(Explanation::new(cause).with_remedy("leave them out").into());
         }
-        Some(Action::Backup { file, check: true, .. }) => {
+        Some(Action::Backup {
+            file, check: true, ..
+        }) => {
             backup::check(file, options).await?;
             return Ok(ExitCode::SUCCESS);
         }
@@ -49,10 +54,16 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<ExitCo
 }
 
 /// Executes a subcommand that connects to the hosts.
-async fn execute(cluster: Cluster<'_>, action: &Action, settings: &Settings) -> Result<(), Failure> {
+async fn execute(
+    cluster: Cluster<'_>,
+    action: &Action,
+    settings: &Settings,
+) -> Result<(), Failure> {
     match action {
         Action::Split { key } => change::split(&cluster, key::parse(key, settings.hex)?).await,
-        Action::Move { group, from, to } => change::move_replica(&cluster, *group, *from, *to).await,
+        Action::Move { group, from, to } => {
+            change::move_replica(&cluster, *group, *from, *to).await
+        }
         Action::Transfer { group, host } => change::transfer(&cluster, *group, *host).await,
         Action::AddHost { id, address } => change::add_host(&cluster, *id, address).await,
         Action::Drain { id } => change::drain(&cluster, *id).await,
@@ -62,7 +73,9 @@ async fn execute(cluster: Cluster<'_>, action: &Action, settings: &Settings) -> 
         }
         Action::Plan { run } => change::plan(&cluster, *run).await,
         Action::Wait { timeout } => change::wait(&cluster, *timeout).await,
-        Action::Backup { file, overwrite, .. } => backup::write(&cluster, file, *overwrite).await,
+        Action::Backup {
+            file, overwrite, ..
+        } => backup::write(&cluster, file, *overwrite).await,
         Action::Restore { file, abort } => backup::restore(&cluster, file, *abort).await,
         Action::Locks { resolve: false } => recover::list_locks(&cluster).await,
         Action::Locks { resolve: true } => recover::resolve_locks(&cluster).await,

@@ -15,13 +15,19 @@ use crate::partitions::cluster::Cluster;
 use crate::text::{number, printable, printable_lines, table};
 
 pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
-    let list = table_of(cluster).await?.locks().await.map_err(Explanation::from)?;
+    let list = table_of(cluster)
+        .await?
+        .locks()
+        .await
+        .map_err(Explanation::from)?;
     if cluster.options.json {
         let locks: Value = list.locks.iter().map(lock_json).collect();
         let json = json!({ "locks": locks, "is_truncated": list.is_truncated, "stale": spans_json(&list.stale), "unreachable": spans_json(&list.unreachable) });
         return Ok(print(&format!("{json}\n"))?);
     }
-    let heading = ["KEY", "PRIMARY", "STUCK", "KEYS", "AGE"].map(str::to_owned).to_vec();
+    let heading = ["KEY", "PRIMARY", "STUCK", "KEYS", "AGE"]
+        .map(str::to_owned)
+        .to_vec();
     let row = |lock: &LockInfo| {
         let stuck = if lock.is_stuck { "yes" } else { "no" }.to_owned();
         vec![
@@ -32,18 +38,34 @@ pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
             approximate(lock.age),
         ]
     };
-    let rows: Vec<_> = [heading].into_iter().chain(list.locks.iter().map(row)).collect();
-    let mut text = if list.locks.is_empty() { "No locks were found.\n".to_owned() } else { table(&rows, 3) };
+    let rows: Vec<_> = [heading]
+        .into_iter()
+        .chain(list.locks.iter().map(row))
+        .collect();
+    let mut text = if list.locks.is_empty() {
+        "No locks were found.\n".to_owned()
+    } else {
+        table(&rows, 3)
+    };
     if list.is_truncated {
         text += "Only the oldest locks are listed.\n";
     }
     let notes = [
-        (&list.stale, "Partitions without a quorum, whose surviving replicas may lack the newest locks"),
-        (&list.unreachable, "Partitions without a responding replica, whose locks are not listed"),
+        (
+            &list.stale,
+            "Partitions without a quorum, whose surviving replicas may lack the newest locks",
+        ),
+        (
+            &list.unreachable,
+            "Partitions without a responding replica, whose locks are not listed",
+        ),
     ];
     for (spans, note) in notes {
         if let Some(first) = spans.first() {
-            text += &(printable(&format!("{note}: {}, such as {first}", number(spans.len() as u64))) + "\n");
+            text += &(printable(&format!(
+                "{note}: {}, such as {first}",
+                number(spans.len() as u64)
+            )) + "\n");
         }
     }
     Ok(print(&text)?)
@@ -51,13 +73,20 @@ pub(super) async fn list_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
 
 pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> {
     let table = table_of(cluster).await?;
-    let plan = table.plan_lock_resolution(&[]).await.map_err(Explanation::from)?;
+    let plan = table
+        .plan_lock_resolution(&[])
+        .await
+        .map_err(Explanation::from)?;
     print(&if cluster.options.json {
         format!("{}\n", lock_plan_json(&plan))
     } else {
         printable_lines(&plan.to_string())
     })?;
-    let mut resolvable = plan.locks.iter().filter(|planned| !planned.lock.is_stale).peekable();
+    let mut resolvable = plan
+        .locks
+        .iter()
+        .filter(|planned| !planned.lock.is_stale)
+        .peekable();
     if resolvable.peek().is_none() {
         return Ok(());
     }
@@ -67,21 +96,40 @@ pub(super) async fn resolve_locks(cluster: &Cluster<'_>) -> Result<(), Failure> 
         "These locks will be resolved."
     };
     confirm(Some(warning), cluster.options)?;
-    let resolved = table.resolve_locks(&plan).await.map_err(Failure::after_change)?;
-    cluster.print_done(&format!("Resolved locks: {resolved} of {}.", plan.locks.len()))
+    let resolved = table
+        .resolve_locks(&plan)
+        .await
+        .map_err(Failure::after_change)?;
+    cluster.print_done(&format!(
+        "Resolved locks: {resolved} of {}.",
+        plan.locks.len()
+    ))
 }
 
 /// Rebuilds the map and the partitions that have no quorum without the `lost` hosts.
 pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<(), Failure> {
-    let plan = with_spinner("the hosts are asked", cluster.admin.plan_recovery(lost.iter().copied())).await?;
-    let rebuilt: Vec<GroupId> = plan.partitions.iter().map(|partition| partition.group).collect();
+    let plan = with_spinner(
+        "the hosts are asked",
+        cluster.admin.plan_recovery(lost.iter().copied()),
+    )
+    .await?;
+    let rebuilt: Vec<GroupId> = plan
+        .partitions
+        .iter()
+        .map(|partition| partition.group)
+        .collect();
     // The table resolves these locks automatically as soon as their primary partitions serve again.
-    let locks = if rebuilt.is_empty() { Ok(None) } else { affected_locks(cluster, &rebuilt).await };
+    let locks = if rebuilt.is_empty() {
+        Ok(None)
+    } else {
+        affected_locks(cluster, &rebuilt).await
+    };
     print(&if cluster.options.json {
         let mut json = recovery_json(&plan);
-        json["locks"] = locks
-            .as_ref()
-            .map_or_else(|error| json!({ "error": error }), |it| json!(it.as_ref().map(lock_plan_json)));
+        json["locks"] = locks.as_ref().map_or_else(
+            |error| json!({ "error": error }),
+            |it| json!(it.as_ref().map(lock_plan_json)),
+        );
         format!("{json}\n")
     } else {
         let locks = match &locks {
@@ -96,14 +144,21 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
         return Ok(());
     }
     confirm(
-        Some("Acknowledged writes may be lost. The lost hosts must never start on their old disks again."),
+        Some(
+            "Acknowledged writes may be lost. The lost hosts must never start on their old disks again.",
+        ),
         cluster.options,
     )?;
-    let recovered = with_spinner("the groups are rebuilt", cluster.admin.unsafe_recover(&plan)).await;
+    let recovered = with_spinner(
+        "the groups are rebuilt",
+        cluster.admin.unsafe_recover(&plan),
+    )
+    .await;
     recovered.map_err(|error| match Failure::from(error) {
-        Failure { explanation, may_have_happened: true } => {
-            Failure::after_change(format!("{explanation}\nRun the command again."))
-        }
+        Failure {
+            explanation,
+            may_have_happened: true,
+        } => Failure::after_change(format!("{explanation}\nRun the command again.")),
         failure => failure,
     })?;
     cluster.print_done(
@@ -111,9 +166,22 @@ pub(super) async fn rebuild(cluster: &Cluster<'_>, lost: &[NodeId]) -> Result<()
     )
 }
 
-async fn affected_locks(cluster: &Cluster<'_>, rebuilt: &[GroupId]) -> Result<Option<LockPlan>, String> {
-    let Some(table) = cluster.table().await.map_err(|failure| failure.explanation)? else { return Ok(None) };
-    table.plan_lock_resolution(rebuilt).await.map(Some).map_err(|error| error.to_string())
+async fn affected_locks(
+    cluster: &Cluster<'_>,
+    rebuilt: &[GroupId],
+) -> Result<Option<LockPlan>, String> {
+    let Some(table) = cluster
+        .table()
+        .await
+        .map_err(|failure| failure.explanation)?
+    else {
+        return Ok(None);
+    };
+    table
+        .plan_lock_resolution(rebuilt)
+        .await
+        .map(Some)
+        .map_err(|error| error.to_string())
 }
 
 async fn table_of(cluster: &Cluster<'_>) -> Result<Table, Failure> {

@@ -166,9 +166,8 @@ pub(super) enum Action {
 fn group_id(text: &str) -> Result<GroupId, String> {
     match text.trim() {
         "map" => Ok(GroupId::ZERO),
-        number => number
-            .parse()
-            .map(GroupId)
-            .map_err(|_| "a group is a number that `quorate partitions` shows, or `map`".to_owned()),
+        number => number.parse().map(GroupId).map_err(|_| {
+            "a group is a number that `quorate partitions` shows, or `map`".to_owned()
+        }),
     }
 }

@@ -23,15 +23,28 @@ const FAULTS_MAX: usize = 10;
 /// Maximum characters of a range in the text, without `--all` or `--key`.
 const KEYS_CHARS_MAX: usize = 64;
 
-pub(super) async fn run(cluster: &Cluster<'_>, filter: &Filter, is_hex: bool) -> Result<ExitCode, Failure> {
-    let key = filter.key.as_deref().map(|text| key::parse(text, is_hex)).transpose()?;
+pub(super) async fn run(
+    cluster: &Cluster<'_>,
+    filter: &Filter,
+    is_hex: bool,
+) -> Result<ExitCode, Failure> {
+    let key = filter
+        .key
+        .as_deref()
+        .map(|text| key::parse(text, is_hex))
+        .transpose()?;
     let report = cluster.admin.report().await?;
     let mut table = PartitionTable::new(&report);
     let is_healthy = table.problems.is_empty()
         && table.hosts.iter().all(|host| host.state == "up")
         && table.map.health == "healthy"
         && !table.partitions.iter().any(PartitionRow::has_problem);
-    select(&mut table.partitions, &report, filter, key.as_ref().map(AsRef::as_ref))?;
+    select(
+        &mut table.partitions,
+        &report,
+        filter,
+        key.as_ref().map(AsRef::as_ref),
+    )?;
     print(&if cluster.options.json {
         serde_json::to_string(&table).map_err(|error| error.to_string())? + "\n"
     } else {
@@ -48,12 +61,19 @@ fn select(
     key: Option<&[u8]>,
 ) -> Result<(), Explanation> {
     if let Some(host) = filter.host.filter(|host| report.host(*host).is_none()) {
-        return Err(Explanation::new(format!("host {host} does not belong to the cluster"))
-            .with_remedy("`quorate partitions` lists the hosts"));
+        return Err(
+            Explanation::new(format!("host {host} does not belong to the cluster"))
+                .with_remedy("`quorate partitions` lists the hosts"),
+        );
     }
     let matches = |partition: &PartitionReport| {
-        filter.host.is_none_or(|host| partition.group.replicas.iter().any(|replica| replica.host == host))
-            && key.is_none_or(|key| partition.span.contains(key))
+        filter.host.is_none_or(|host| {
+            partition
+                .group
+                .replicas
+                .iter()
+                .any(|replica| replica.host == host)
+        }) && key.is_none_or(|key| partition.span.contains(key))
     };
     let mut matching = report.partitions.iter().map(matches);
     rows.retain(|row| matching.next() == Some(true) && (row.has_problem() || !filter.problems));
@@ -68,21 +88,38 @@ fn select(
 }
 
 fn describe(table: &PartitionTable, total: usize, filter: &Filter) -> String {
-    let counted =
-        |count: usize, noun| format!("{} {noun}{}", number(count as u64), if count == 1 { "" } else { "s" });
+    let counted = |count: usize, noun| {
+        format!(
+            "{} {noun}{}",
+            number(count as u64),
+            if count == 1 { "" } else { "s" }
+        )
+    };
     let problems = if table.problems.is_empty() {
         "No problems".to_owned()
     } else {
         counted(table.problems.len(), "problem")
     };
-    let (partitions, hosts) = (counted(total, "partition"), counted(table.hosts.len(), "host"));
-    let mut parts =
-        vec![format!("{partitions} on {hosts}, as host {} sees them. {problems}.\n", table.reporter)];
+    let (partitions, hosts) = (
+        counted(total, "partition"),
+        counted(table.hosts.len(), "host"),
+    );
+    let mut parts = vec![format!(
+        "{partitions} on {hosts}, as host {} sees them. {problems}.\n",
+        table.reporter
+    )];
     parts.push(lines(table.problems.iter().cloned()));
     parts.push(host_table(&table.hosts));
-    let shown =
-        &table.partitions[..table.partitions.len().min(if filter.all { usize::MAX } else { ROWS_MAX })];
-    let keys_max = if filter.all || filter.key.is_some() { usize::MAX } else { KEYS_CHARS_MAX };
+    let shown = &table.partitions[..table.partitions.len().min(if filter.all {
+        usize::MAX
+    } else {
+        ROWS_MAX
+    })];
+    let keys_max = if filter.all || filter.key.is_some() {
+        usize::MAX
+    } else {
+        KEYS_CHARS_MAX
+    };
     parts.push(if shown.is_empty() {
         "No partition matches.\n".to_owned()
     } else {
@@ -90,22 +127,46 @@ fn describe(table: &PartitionTable, total: usize, filter: &Filter) -> String {
     });
     let hidden = table.partitions.len() - shown.len();
     let more = (hidden > 0).then(|| {
-        format!("{} not shown; add --all, or a filter such as --problems.", counted(hidden, "partition"))
+        format!(
+            "{} not shown; add --all, or a filter such as --problems.",
+            counted(hidden, "partition")
+        )
     });
-    let work =
-        shown.iter().filter_map(|row| Some(format!("Group {}: {}.", row.group.group, row.work.as_ref()?)));
-    let faults =
-        [&table.map].into_iter().chain(shown.iter().map(|row| &row.group)).flat_map(faults).take(FAULTS_MAX);
-    let leader =
-        table.map.leader.as_ref().map_or_else(|| "no leader".to_owned(), |host| format!("leader {host}"));
+    let work = shown.iter().filter_map(|row| {
+        Some(format!(
+            "Group {}: {}.",
+            row.group.group,
+            row.work.as_ref()?
+        ))
+    });
+    let faults = [&table.map]
+        .into_iter()
+        .chain(shown.iter().map(|row| &row.group))
+        .flat_map(faults)
+        .take(FAULTS_MAX);
+    let leader = table
+        .map
+        .leader
+        .as_ref()
+        .map_or_else(|| "no leader".to_owned(), |host| format!("leader {host}"));
     let map = format!(
         "Map: epoch {}, {}, {leader}, replicas {}.",
         table.epoch,
         words(table.map.health),
         replicas(&table.map)
     );
-    let planner = table.planner.iter().take(FAULTS_MAX).map(|line| format!("Planner: {line}"));
-    parts.push(lines(more.into_iter().chain(work).chain(faults).chain([map]).chain(planner)));
+    let planner = table
+        .planner
+        .iter()
+        .take(FAULTS_MAX)
+        .map(|line| format!("Planner: {line}"));
+    parts.push(lines(
+        more.into_iter()
+            .chain(work)
+            .chain(faults)
+            .chain([map])
+            .chain(planner),
+    ));
     parts.retain(|part| !part.is_empty());
     parts.join("\n")
 }
@@ -119,10 +180,14 @@ fn words(name: &str) -> String {
 }
 
 fn faults(group: &GroupRow) -> impl Iterator<Item = String> {
-    group
-        .replicas
-        .iter()
-        .filter_map(|it| Some(format!("Group {} on host {}: {}", group.group, it.host, it.problem.as_ref()?)))
+    group.replicas.iter().filter_map(|it| {
+        Some(format!(
+            "Group {} on host {}: {}",
+            group.group,
+            it.host,
+            it.problem.as_ref()?
+        ))
+    })
 }
 
 fn replicas(group: &GroupRow) -> String {
@@ -132,7 +197,12 @@ fn replicas(group: &GroupRow) -> String {
         _ if it.leaving => format!("{}(leaving)", it.host),
         _ => it.host.clone(),
     };
-    group.replicas.iter().map(replica).collect::<Vec<_>>().join(",")
+    group
+        .replicas
+        .iter()
+        .map(replica)
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 fn cell(text: Option<String>) -> String {
@@ -140,8 +210,11 @@ fn cell(text: Option<String>) -> String {
 }
 
 fn host_table(hosts: &[HostRow]) -> String {
-    let heading =
-        ["HOST", "ADDRESS", "ZONE", "STATE", "REPLICAS", "LEADERS", "SIZE"].map(str::to_owned).to_vec();
+    let heading = [
+        "HOST", "ADDRESS", "ZONE", "STATE", "REPLICAS", "LEADERS", "SIZE",
+    ]
+    .map(str::to_owned)
+    .to_vec();
     let row = |host: &HostRow| {
         let state = words(host.state) + if host.draining { ", draining" } else { "" };
         let [replicas, leaders] = [host.replicas, host.leaders].map(|count| number(count as u64));
@@ -155,16 +228,35 @@ fn host_table(hosts: &[HostRow]) -> String {
             byte_size(host.bytes),
         ]
     };
-    table(&[heading].into_iter().chain(hosts.iter().map(row)).collect::<Vec<_>>(), 4)
+    table(
+        &[heading]
+            .into_iter()
+            .chain(hosts.iter().map(row))
+            .collect::<Vec<_>>(),
+        4,
+    )
 }
 
 fn partition_table(partitions: &[PartitionRow], keys_max: usize) -> String {
-    let heading =
-        ["KEYS", "GROUP", "STATE", "LEADER", "REPLICAS", "SIZE", "WRITES/S", "READS/S", "LAG", "STUCK LOCKS"];
+    let heading = [
+        "KEYS",
+        "GROUP",
+        "STATE",
+        "LEADER",
+        "REPLICAS",
+        "SIZE",
+        "WRITES/S",
+        "READS/S",
+        "LAG",
+        "STUCK LOCKS",
+    ];
     let row = |row: &PartitionRow| {
         let cut = row.keys.char_indices().nth(keys_max);
         vec![
-            printable(&cut.map_or_else(|| row.keys.clone(), |(at, _)| format!("{}…", &row.keys[..at]))),
+            printable(&cut.map_or_else(
+                || row.keys.clone(),
+                |(at, _)| format!("{}…", &row.keys[..at]),
+            )),
             row.group.group.to_string(),
             words(row.group.health),
             cell(row.group.leader.clone()),

@@ -8,7 +8,9 @@ use std::time::Duration;
 use quorate::client::{ClientAccess, Permission, Secret};
 use quorate::config::ClientListenerConfig;
 use quorate::disk::OnDisk;
-use quorate::{ApplyContext, ClientListener, Node, Queryable, Raft, StateMachine, snapshot_with_serde};
+use quorate::{
+    ApplyContext, ClientListener, Node, Queryable, Raft, StateMachine, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 use tests::ClusterSetup;
 use tests::jobs::{Command, DiskJobs, Probe};
@@ -44,8 +46,10 @@ impl Queryable for Counts {
 async fn listen<S: Queryable>(nodes: &[Node<S>]) -> (Vec<ClientListener>, String) {
     let mut listeners = Vec::new();
     for node in nodes {
-        let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-        let listener = ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
+        let access =
+            ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+        let listener =
+            ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
         listeners.push(listener.await.unwrap());
     }
     let first = listeners[0].local_addr().to_string();
@@ -76,14 +80,28 @@ async fn compare_under_load<S: StateMachine>(
 #[tokio::test]
 async fn compare_names_replica_that_differs_and_member_that_is_down() {
     let setup = ClusterSetup::<Raft>::new("counts", 1..=3);
-    let nodes = [1, 2, 3].map(|id| setup.start_node(id, Counts { is_faulty: id == 2, ..Counts::default() }));
+    let nodes = [1, 2, 3].map(|id| {
+        setup.start_node(
+            id,
+            Counts {
+                is_faulty: id == 2,
+                ..Counts::default()
+            },
+        )
+    });
     let (mut listeners, endpoint) = listen(&nodes).await;
     let (code, output) = compare_under_load(&nodes[0], &endpoint, |key| key).await;
-    assert!(code == 0 && output.starts_with("The states of nodes 1, 2, 3 are equal at entry"), "{output}");
+    assert!(
+        code == 0 && output.starts_with("The states of nodes 1, 2, 3 are equal at entry"),
+        "{output}"
+    );
 
     nodes[0].propose(-1).await.unwrap();
     let (code, output) = quorate(&endpoint, "compare").await;
-    assert!(code == 3 && output.contains("the state on nodes 1, 3 differs from that on node 2."), "{output}");
+    assert!(
+        code == 3 && output.contains("the state on nodes 1, 3 differs from that on node 2."),
+        "{output}"
+    );
     let (code, json) = quorate(&endpoint, "compare --json").await;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!((code, &json["differing"]), (3, &serde_json::json!(["2"])));
@@ -91,15 +109,22 @@ async fn compare_names_replica_that_differs_and_member_that_is_down() {
     let address = listeners.remove(1).local_addr();
     nodes[1].shutdown().await;
     let (code, output) = run_until(&endpoint, "compare", "nodes 1, 3 are equal").await;
-    assert!(code == 1 && output.contains("Node 2 was not compared"), "{output}");
+    assert!(
+        code == 1 && output.contains("Node 2 was not compared"),
+        "{output}"
+    );
 
     // Another cluster of the same name would never apply the marker.
     let stranger = ClusterSetup::<Raft>::new("counts", [2]).start_node(2, Counts::default());
-    let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+    let access =
+        ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let listener = ClientListenerConfig::default().open_with_access(address, stranger, access);
     let _listener = listener.await.unwrap();
     let (code, output) = quorate(&endpoint, "compare").await;
-    assert!(code == 1 && output.contains("belongs to another cluster"), "{output}");
+    assert!(
+        code == 1 && output.contains("belongs to another cluster"),
+        "{output}"
+    );
 }
 
 #[tokio::test]
@@ -107,8 +132,14 @@ async fn compare_on_disk_under_load_takes_views_at_same_entry() {
     let setup = ClusterSetup::<Raft>::new("jobs", 1..=3);
     let slow = Arc::new(Probe::default());
     let open = |id| {
-        let probe = if id == 3 { slow.clone() } else { Arc::default() };
-        OnDisk::open(setup.directory(id), move |path| DiskJobs::<false>::open(path, &probe))
+        let probe = if id == 3 {
+            slow.clone()
+        } else {
+            Arc::default()
+        };
+        OnDisk::open(setup.directory(id), move |path| {
+            DiskJobs::<false>::open(path, &probe)
+        })
     };
     let nodes = [1, 2, 3].map(|id| setup.start_node(id, open(id).unwrap()));
     let (_listeners, endpoint) = listen(&nodes).await;
@@ -121,8 +152,12 @@ async fn compare_on_disk_under_load_takes_views_at_same_entry() {
     };
     let compare = async {
         for _ in 0..3 {
-            let (code, output) = compare_under_load(&nodes[0], &endpoint, |_| Command::Add(0)).await;
-            assert!(code == 0 && output.contains("nodes 1, 2, 3 are equal"), "{output}");
+            let (code, output) =
+                compare_under_load(&nodes[0], &endpoint, |_| Command::Add(0)).await;
+            assert!(
+                code == 0 && output.contains("nodes 1, 2, 3 are equal"),
+                "{output}"
+            );
         }
     };
     tokio::select! {

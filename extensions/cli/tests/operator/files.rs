@@ -22,15 +22,26 @@ async fn backup_overwrite_replaces_only_regular_files() {
     let address = nodes[0].1.local_addr().to_string();
     let directory = tempfile::tempdir().unwrap();
     let path_of = |name| directory.path().join(name);
-    let backup =
-        async |name| quorate(&address, &format!("backup --overwrite {}", path_of(name).display())).await;
+    let backup = async |name| {
+        quorate(
+            &address,
+            &format!("backup --overwrite {}", path_of(name).display()),
+        )
+        .await
+    };
 
     let _socket = UnixListener::bind(path_of("socket")).unwrap();
     let (code, refused) = backup("socket").await;
-    assert!(code == 1 && refused.contains("not a regular file"), "{refused}");
+    assert!(
+        code == 1 && refused.contains("not a regular file"),
+        "{refused}"
+    );
     symlink(path_of("nothing"), path_of("dangling")).unwrap();
     let (code, refused) = backup("dangling").await;
-    assert!(code == 1 && refused.contains("a link to a file that does not exist"), "{refused}");
+    assert!(
+        code == 1 && refused.contains("a link to a file that does not exist"),
+        "{refused}"
+    );
 
     fs::create_dir(path_of("disk")).unwrap();
     fs::write(path_of("disk").join("file"), "an old backup").unwrap();
@@ -39,21 +50,35 @@ async fn backup_overwrite_replaces_only_regular_files() {
     assert_eq!(code, 0, "{output}");
     assert!(path_of("link").is_symlink());
     let file = fs::metadata(path_of("disk").join("file")).unwrap();
-    assert!(file.len() > 100 && file.permissions().mode() & 0o777 == 0o600, "{file:?}");
+    assert!(
+        file.len() > 100 && file.permissions().mode() & 0o777 == 0o600,
+        "{file:?}"
+    );
 }
 
 /// Starts a backup from `endpoints` that never respond. Returns the process and the name of its temporary file.
 fn begin_backup(directory: &std::path::Path, endpoints: &str) -> (Child, String) {
     let before = fs::read_dir(directory).unwrap().count();
     let mut quorate = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    quorate.args(["--endpoint", endpoints, "backup", "counters"]).current_dir(directory);
-    let mut quorate = quorate.stdin(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    quorate
+        .args(["--endpoint", endpoints, "backup", "counters"])
+        .current_dir(directory);
+    let mut quorate = quorate
+        .stdin(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     eventually_blocking("the temporary file", || {
         let has_begun = fs::read_dir(directory).unwrap().count() != before;
-        assert!(has_begun || quorate.try_wait().unwrap().is_none(), "quorate has exited");
+        assert!(
+            has_begun || quorate.try_wait().unwrap().is_none(),
+            "quorate has exited"
+        );
         has_begun
     });
-    let names = fs::read_dir(directory).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
+    let names = fs::read_dir(directory)
+        .unwrap()
+        .map(|file| file.unwrap().file_name().into_string().unwrap());
     (quorate, names.max().unwrap())
 }
 
@@ -75,17 +100,33 @@ fn backup_interrupted_leaves_nothing_that_blocks_a_retry() {
     // The signals from a supervisor, from Ctrl-C, and from a closed terminal.
     for signal in ["-TERM", "-INT", "-HUP"] {
         let (quorate, _) = begin_backup(directory.path(), &endpoints);
-        assert!(Command::new("kill").args([signal, &quorate.id().to_string()]).status().unwrap().success());
+        assert!(
+            Command::new("kill")
+                .args([signal, &quorate.id().to_string()])
+                .status()
+                .unwrap()
+                .success()
+        );
         let ended = quorate.wait_with_output().unwrap();
         let output = String::from_utf8(ended.stderr).unwrap();
-        assert!(ended.status.code() == Some(1) && output.contains("interrupted"), "{signal}: {output}");
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0, "{signal} leaves nothing");
+        assert!(
+            ended.status.code() == Some(1) && output.contains("interrupted"),
+            "{signal}: {output}"
+        );
+        assert_eq!(
+            fs::read_dir(directory.path()).unwrap().count(),
+            0,
+            "{signal} leaves nothing"
+        );
     }
 }
 
 pub(crate) async fn restore_listener(address: &str) -> RestoreListener {
-    let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-    RestoreListener::open(address, "counters-2", access).await.unwrap()
+    let access =
+        ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+    RestoreListener::open(address, "counters-2", access)
+        .await
+        .unwrap()
 }
 
 pub(crate) async fn accept_backup(listener: RestoreListener) {
@@ -112,12 +153,23 @@ async fn restore_sends_nothing_until_all_nodes_wait() {
         "these nodes run already: {running}. If they have restored this backup, continue with the others: quorate restore {file} --endpoint {address}."
     );
     assert!(code == 1 && output.contains(&next), "{output}");
-    let (code, output) = quorate(&format!("{address},{CLOSED_PORT}"), &format!("restore {file}")).await;
-    assert!(code == 1 && output.contains("The backup was sent to no node"), "{output}");
+    let (code, output) = quorate(
+        &format!("{address},{CLOSED_PORT}"),
+        &format!("restore {file}"),
+    )
+    .await;
+    assert!(
+        code == 1 && output.contains("The backup was sent to no node"),
+        "{output}"
+    );
     assert!(!restoring.is_finished());
 
     // The second node opens its port only after the command has started.
-    let late = std::net::TcpListener::bind(ANY_PORT).unwrap().local_addr().unwrap().to_string();
+    let late = std::net::TcpListener::bind(ANY_PORT)
+        .unwrap()
+        .local_addr()
+        .unwrap()
+        .to_string();
     let endpoints = format!("{address},{late}");
     let starting = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -125,11 +177,17 @@ async fn restore_sends_nothing_until_all_nodes_wait() {
     };
     let restore = format!("restore {file}");
     let ((code, output), ()) = tokio::join!(quorate(&endpoints, &restore), starting);
-    assert!(code == 0 && output.matches("has restored the backup").count() == 2, "{output}");
+    assert!(
+        code == 0 && output.matches("has restored the backup").count() == 2,
+        "{output}"
+    );
     restoring.await.unwrap();
 
     // The error for a rejecting node also reports that another node has restored.
-    let (accepts, refuses) = (restore_listener(ANY_PORT).await, restore_listener(ANY_PORT).await);
+    let (accepts, refuses) = (
+        restore_listener(ANY_PORT).await,
+        restore_listener(ANY_PORT).await,
+    );
     let [first, second] = [&accepts, &refuses].map(|listener| listener.local_addr().to_string());
     let refusing = tokio::spawn(refuses.restore(async |_| Err::<(), _>(BackupError::NotABackup)));
     let endpoints = format!("{first},{second}");
@@ -147,11 +205,22 @@ async fn restore_with_replaced_file_sends_same_backup_to_all() {
     let directory = tempfile::tempdir().unwrap();
     let [file, next] = ["counters", "next"].map(|name| directory.path().join(name));
     let backup = format!("backup {}", file.display());
-    assert_eq!(quorate(&nodes[0].1.local_addr().to_string(), &backup).await.0, 0);
+    assert_eq!(
+        quorate(&nodes[0].1.local_addr().to_string(), &backup)
+            .await
+            .0,
+        0
+    );
     let contents = fs::read(&file).unwrap();
 
-    let listeners = [restore_listener(ANY_PORT).await, restore_listener(ANY_PORT).await];
-    let endpoints = listeners.each_ref().map(|listener| listener.local_addr().to_string()).join(",");
+    let listeners = [
+        restore_listener(ANY_PORT).await,
+        restore_listener(ANY_PORT).await,
+    ];
+    let endpoints = listeners
+        .each_ref()
+        .map(|listener| listener.local_addr().to_string())
+        .join(",");
     let read = async |mut backup: BackupUpload| {
         let mut bytes = Vec::new();
         backup.read_to_end(&mut bytes).await.unwrap();
@@ -162,6 +231,10 @@ async fn restore_with_replaced_file_sends_same_backup_to_all() {
     };
     let [first, second] = listeners.map(|listener| listener.restore(read));
     let restore = format!("restore {}", file.display());
-    let ((code, output), first, second) = tokio::join!(quorate(&endpoints, &restore), first, second);
-    assert!(code == 0 && first == contents && second == contents, "{output}");
+    let ((code, output), first, second) =
+        tokio::join!(quorate(&endpoints, &restore), first, second);
+    assert!(
+        code == 0 && first == contents && second == contents,
+        "{output}"
+    );
 }

@@ -1,10 +1,14 @@
 //! Tests that listeners log when they admit unauthenticated clients, and when a request panics.
 
 use quorate::backup::RestoreListener;
-use quorate::client::{ClientAccess, ClientReply, ClientRequest, Endpoint, Permission, Remote, Secret};
+use quorate::client::{
+    ClientAccess, ClientReply, ClientRequest, Endpoint, Permission, Remote, Secret,
+};
 use quorate::config::ClientListenerConfig;
 use quorate::machine::Payload;
-use quorate::{ApplyContext, Error, Node, Queryable, Raft, ReadLevel, StateMachine, snapshot_with_serde};
+use quorate::{
+    ApplyContext, Error, Node, Queryable, Raft, ReadLevel, StateMachine, snapshot_with_serde,
+};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tempfile::NamedTempFile;
 use tests::sum::Sum;
@@ -22,46 +26,80 @@ struct Log {
 impl Log {
     fn capture() -> Self {
         let file = NamedTempFile::new().unwrap();
-        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
+        let subscriber = tracing_subscriber::fmt()
+            .with_writer(file.reopen().unwrap())
+            .finish();
         // With a single subscriber, another test's thread could disable a call site for all threads.
-        std::mem::forget(tracing::Dispatch::new(tracing::subscriber::NoSubscriber::new()));
-        Self { file, _logging: set_default(subscriber) }
+        std::mem::forget(tracing::Dispatch::new(
+            tracing::subscriber::NoSubscriber::new(),
+        ));
+        Self {
+            file,
+            _logging: set_default(subscriber),
+        }
     }
 
     fn count(&self, level: &str, words: &str) -> usize {
         let lines = std::fs::read_to_string(&self.file).unwrap();
-        lines.lines().filter(|line| line.contains(level) && line.contains(words)).count()
+        lines
+            .lines()
+            .filter(|line| line.contains(level) && line.contains(words))
+            .count()
     }
 }
 
 fn single_node<S: StateMachine + Default>() -> Node<S> {
-    tests::lone_node("local", S::default()).engine::<Raft>().start().unwrap()
+    tests::lone_node("local", S::default())
+        .engine::<Raft>()
+        .start()
+        .unwrap()
 }
 
 #[tokio::test]
 async fn public_listener_without_authentication_warns_at_every_start() {
     let (log, node) = (Log::capture(), single_node::<Sum>());
     let warnings = || log.count("WARN", "need neither secret nor certificate");
-    let closed = || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+    let closed =
+        || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let open = || ClientAccess::default().anonymous(Permission::Administer);
     // Whether a client listener warns, and whether a restore listener warns. A restore listener serves only administrators.
     for (address, access, warns) in [
         ("0.0.0.0:0", ClientAccess::default(), [true, false]),
         ("0.0.0.0:0", open(), [true, true]),
         ("0.0.0.0:0", open(), [true, true]),
-        ("0.0.0.0:0", closed().anonymous(Permission::Write), [true, false]),
+        (
+            "0.0.0.0:0",
+            closed().anonymous(Permission::Write),
+            [true, false],
+        ),
         ("0.0.0.0:0", closed(), [false, false]),
         ("127.0.0.1:0", open(), [false, false]),
     ] {
         let before = warnings();
         let config = ClientListenerConfig::default();
-        let clients = config.open_with_access(address, node.clone(), access.clone()).await.unwrap();
+        let clients = config
+            .open_with_access(address, node.clone(), access.clone())
+            .await
+            .unwrap();
         let between = warnings();
-        let operators = RestoreListener::open(address, "counters", access.clone()).await.unwrap();
-        assert_eq!([between - before, warnings() - between], warns.map(usize::from), "{address}, {access:?}");
-        for (address, warns) in [clients.local_addr(), operators.local_addr()].into_iter().zip(warns) {
+        let operators = RestoreListener::open(address, "counters", access.clone())
+            .await
+            .unwrap();
+        assert_eq!(
+            [between - before, warnings() - between],
+            warns.map(usize::from),
+            "{address}, {access:?}"
+        );
+        for (address, warns) in [clients.local_addr(), operators.local_addr()]
+            .into_iter()
+            .zip(warns)
+        {
             assert!(
-                !warns || log.count("WARN", &format!("neither secret nor certificate at {address}: ")) > 0
+                !warns
+                    || log.count(
+                        "WARN",
+                        &format!("neither secret nor certificate at {address}: ")
+                    ) > 0
             );
         }
     }
@@ -114,19 +152,38 @@ impl Queryable for Buggy {
 #[tokio::test]
 async fn panicking_request_is_rejected_and_logged_and_listener_continues() {
     let (log, node) = (Log::capture(), single_node::<Buggy>());
-    let listener = ClientListenerConfig::default().open("127.0.0.1:0", node).await.unwrap();
+    let listener = ClientListenerConfig::default()
+        .open("127.0.0.1:0", node)
+        .await
+        .unwrap();
     let remote = Remote::new("local", listener.local_addr().to_string());
     let ask = async |place: &str| loop {
         let query = Payload::into_bytes(place.to_owned()).unwrap();
-        match remote.ask(ClientRequest::Query { level: ReadLevel::Linearizable, query }).await {
+        match remote
+            .ask(ClientRequest::Query {
+                level: ReadLevel::Linearizable,
+                query,
+            })
+            .await
+        {
             Err(error) if matches!(error, Error::NoLeader { .. }) || error.is_unreachable() => {}
             response => break response,
         }
     };
     for place in ["decoder", "query", "encoder"] {
         let response = timeout(TIMEOUT, ask(place)).await.unwrap();
-        assert_eq!(response, Err(Error::Refused { reason: "the read panicked".to_owned() }), "{place}");
-        assert_eq!(log.count("ERROR", &format!("node 1 panicked: a bug in the {place}")), 1, "{place}");
+        assert_eq!(
+            response,
+            Err(Error::Refused {
+                reason: "the read panicked".to_owned()
+            }),
+            "{place}"
+        );
+        assert_eq!(
+            log.count("ERROR", &format!("node 1 panicked: a bug in the {place}")),
+            1,
+            "{place}"
+        );
         assert!(matches!(ask("nowhere").await, Ok(ClientReply::Query(_))));
     }
 }

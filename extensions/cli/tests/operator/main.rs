@@ -54,10 +54,14 @@ async fn cluster_with(network: &LocalNetwork, config: impl Fn(u64) -> NodeConfig
     let setup = tests::ClusterSetup::<Raft>::new("counters", 1..=3);
     let mut nodes = Vec::new();
     for id in 1..=4 {
-        let builder = setup.builder(id, Sum::default()).transport(network.transport(id));
+        let builder = setup
+            .builder(id, Sum::default())
+            .transport(network.transport(id));
         let node = builder.config(config(id)).start().unwrap();
-        let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-        let listener = ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
+        let access =
+            ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+        let listener =
+            ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
         nodes.push((node, listener.await.unwrap()));
     }
     nodes[0].0.propose(1).await.unwrap();
@@ -65,7 +69,11 @@ async fn cluster_with(network: &LocalNetwork, config: impl Fn(u64) -> NodeConfig
 }
 
 fn endpoints(nodes: &[(Node<Sum>, ClientListener)]) -> String {
-    nodes.iter().map(|(_, listener)| listener.local_addr().to_string()).collect::<Vec<_>>().join(",")
+    nodes
+        .iter()
+        .map(|(_, listener)| listener.local_addr().to_string())
+        .collect::<Vec<_>>()
+        .join(",")
 }
 
 /// Returns a command with an operator's environment variables, and the secret file, which must outlive the process.
@@ -73,7 +81,9 @@ fn operator_command(program: &str, endpoints: &str) -> (Command, NamedTempFile) 
     let secret = NamedTempFile::new().unwrap();
     std::fs::write(secret.path(), SECRET).unwrap();
     let mut command = Command::new(program);
-    command.env("QUORATE_ENDPOINTS", endpoints).env("QUORATE_SECRET_FILE", secret.path());
+    command
+        .env("QUORATE_ENDPOINTS", endpoints)
+        .env("QUORATE_SECRET_FILE", secret.path());
     command.stdin(Stdio::null()).kill_on_drop(true);
     (command, secret)
 }
@@ -81,8 +91,15 @@ fn operator_command(program: &str, endpoints: &str) -> (Command, NamedTempFile) 
 /// Runs `quorate`, and returns its exit code, its standard output and its standard error.
 async fn run_with_streams(endpoints: &str, arguments: &str) -> (i32, [String; 2]) {
     let (mut command, _secret) = operator_command(QUORATE, endpoints);
-    let Output { status, stdout, stderr } = command.args(arguments.split(' ')).output().await.unwrap();
-    (status.code().unwrap(), [stdout, stderr].map(|text| String::from_utf8(text).unwrap()))
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = command.args(arguments.split(' ')).output().await.unwrap();
+    (
+        status.code().unwrap(),
+        [stdout, stderr].map(|text| String::from_utf8(text).unwrap()),
+    )
 }
 
 /// Runs `quorate`, and returns its exit code and its combined output.
@@ -94,10 +111,17 @@ async fn quorate(endpoints: &str, arguments: &str) -> (i32, String) {
 /// Runs `quorate` repeatedly until its output contains `wanted`, because an election may interfere on a loaded machine.
 async fn run_until(endpoints: &str, arguments: &str, wanted: &str) -> (i32, String) {
     RERUN
-        .until(&format!("{wanted:?} from quorate {arguments}"), async || {
-            let (code, output) = quorate(endpoints, arguments).await;
-            if output.contains(wanted) { Ok((code, output)) } else { Err(output) }
-        })
+        .until(
+            &format!("{wanted:?} from quorate {arguments}"),
+            async || {
+                let (code, output) = quorate(endpoints, arguments).await;
+                if output.contains(wanted) {
+                    Ok((code, output))
+                } else {
+                    Err(output)
+                }
+            },
+        )
         .await
 }
 
@@ -118,12 +142,18 @@ async fn status_and_membership_commands_succeed() {
     assert_eq!((code, json.as_array().unwrap().len()), (0, 3));
     assert_eq!(json[0]["status"]["node"], "1");
 
-    assert_eq!(run("add 4 127.0.0.1:7004").await, (0, "Node 4 is a voter.\n".to_owned()));
+    assert_eq!(
+        run("add 4 127.0.0.1:7004").await,
+        (0, "Node 4 is a voter.\n".to_owned())
+    );
     assert_eq!(run("transfer 4").await, (0, "Node 4 leads.\n".to_owned()));
     run_until(&endpoints, "wait", "No problems.").await;
     assert_eq!(run("remove 1").await.0, 0);
     let (code, members) = run("members").await;
-    assert!(code == 0 && members.contains("4     127.0.0.1:7004  yes"), "{members}");
+    assert!(
+        code == 0 && members.contains("4     127.0.0.1:7004  yes"),
+        "{members}"
+    );
 
     let (code, prompt) = run("remove 2").await;
     assert!(
@@ -133,7 +163,10 @@ async fn status_and_membership_commands_succeed() {
             ),
         "{prompt}"
     );
-    assert!(nodes[3].0.members().await.unwrap().contains(2.into()), "nothing was changed");
+    assert!(
+        nodes[3].0.members().await.unwrap().contains(2.into()),
+        "nothing was changed"
+    );
     assert_eq!(run("remove 2 --yes").await.0, 0);
     assert!(run("snapshot").await.1.contains("covers everything"));
 }
@@ -143,9 +176,15 @@ async fn connection_errors_name_their_cause() {
     let nodes = cluster().await;
     let address = nodes[0].1.local_addr().to_string();
     let (code, refused) = quorate(&address, "--secret-file /nowhere status").await;
-    assert!(code == 1 && refused.contains("cannot read the shared secret from /nowhere"), "{refused}");
+    assert!(
+        code == 1 && refused.contains("cannot read the shared secret from /nowhere"),
+        "{refused}"
+    );
     let (code, refused) = quorate(&address, "--cluster others status").await;
-    assert!(code == 1 && refused.contains("it belongs to the cluster counters, not to others"), "{refused}");
+    assert!(
+        code == 1 && refused.contains("it belongs to the cluster counters, not to others"),
+        "{refused}"
+    );
     let (code, refused) = quorate("127.0.0.1:1", "members").await;
     assert!(code == 1 && refused.contains("127.0.0.1:1"), "{refused}");
 }
@@ -155,27 +194,44 @@ async fn tls_connection_needs_authority_and_matching_name() {
     let directory = tempfile::tempdir().unwrap();
     let [certificate, key] = ["node.pem", "node-key.pem"].map(|name| directory.path().join(name));
     let pair = KeyPair::generate().unwrap();
-    let signed = CertificateParams::new(["node-1.example".to_owned()]).unwrap().self_signed(&pair).unwrap();
+    let signed = CertificateParams::new(["node-1.example".to_owned()])
+        .unwrap()
+        .self_signed(&pair)
+        .unwrap();
     std::fs::write(&certificate, signed.pem()).unwrap();
     std::fs::write(&key, pair.serialize_pem()).unwrap();
 
     let nodes = cluster().await;
     let tls = ListenerTls::from_files(&certificate, &key).unwrap();
-    let access =
-        ClientAccess::default().tls(tls).secret(Permission::Administer, Secret::new(SECRET).unwrap());
+    let access = ClientAccess::default()
+        .tls(tls)
+        .secret(Permission::Administer, Secret::new(SECRET).unwrap());
     let listener = ClientListenerConfig::default();
-    let listener = listener.open_with_access("127.0.0.1:0", nodes[0].0.clone(), access).await.unwrap();
+    let listener = listener
+        .open_with_access("127.0.0.1:0", nodes[0].0.clone(), access)
+        .await
+        .unwrap();
     let address = listener.local_addr().to_string();
 
     let (code, refused) = quorate(&address, "members").await;
     assert!(code == 1 && refused.contains("it demands TLS"), "{refused}");
     let ca = format!("--tls-ca {}", certificate.display());
     let (code, refused) = quorate(&address, &format!("{ca} members")).await;
-    assert!(code == 1 && refused.contains("is only valid for DnsName(\"node-1.example\")"), "{refused}");
-    let (code, members) = quorate(&address, &format!("{ca} --tls-server-name node-1.example members")).await;
+    assert!(
+        code == 1 && refused.contains("is only valid for DnsName(\"node-1.example\")"),
+        "{refused}"
+    );
+    let (code, members) = quorate(
+        &address,
+        &format!("{ca} --tls-server-name node-1.example members"),
+    )
+    .await;
     assert!(code == 0 && members.contains("NODE"), "{members}");
     let (code, refused) = quorate(&address, "--tls-server-name node-1.example members").await;
-    assert!(code == 1 && refused.contains("give it with --tls-ca"), "{refused}");
+    assert!(
+        code == 1 && refused.contains("give it with --tls-ca"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
@@ -195,25 +251,44 @@ async fn backup_and_restore_bootstrap_new_cluster() {
     assert!(code == 1 && refused.contains("exists already"), "{refused}");
     let (code, json) = quorate(&address, &format!("backup {path} --overwrite --json")).await;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
-    assert!(code == 0 && json["cluster"] == "counters" && json["index"].as_u64() > Some(0), "{json}");
-    assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 1, "no temporary file is left");
+    assert!(
+        code == 0 && json["cluster"] == "counters" && json["index"].as_u64() > Some(0),
+        "{json}"
+    );
+    assert_eq!(
+        std::fs::read_dir(directory.path()).unwrap().count(),
+        1,
+        "no temporary file is left"
+    );
 
     assert_eq!(quorate("", &format!("backup {path} --check")).await.0, 0);
     let contents = std::fs::read(&file).unwrap();
     std::fs::write(&file, &contents[..contents.len() - 1]).unwrap();
     for command in ["backup --check", "restore"] {
         let (code, refused) = quorate(&address, &format!("{command} {path}")).await;
-        assert!(code == 1 && refused.contains("is cut off after"), "{refused}");
+        assert!(
+            code == 1 && refused.contains("is cut off after"),
+            "{refused}"
+        );
     }
     std::fs::write(&file, &contents).unwrap();
     let (code, refused) = quorate(&address, &format!("restore {path}")).await;
     assert!(code == 1 && refused.contains("run already"), "{refused}");
     let (code, refused) = quorate("127.0.0.1:1", &format!("restore {path}")).await;
-    assert!(code == 1 && refused.contains("start the service there for a restore"), "{refused}");
+    assert!(
+        code == 1 && refused.contains("start the service there for a restore"),
+        "{refused}"
+    );
 
-    let new = NewCluster { name: "counters-2".to_owned(), members: vec![1.into()] };
-    let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-    let listener = RestoreListener::open("127.0.0.1:0", &new.name, access).await.unwrap();
+    let new = NewCluster {
+        name: "counters-2".to_owned(),
+        members: vec![1.into()],
+    };
+    let access =
+        ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+    let listener = RestoreListener::open("127.0.0.1:0", &new.name, access)
+        .await
+        .unwrap();
     let address = listener.local_addr().to_string();
     let data = directory.path().join("data");
     let restoring = listener.restore(async |backup| {
@@ -223,14 +298,20 @@ async fn backup_and_restore_bootstrap_new_cluster() {
     let restore = format!("restore {path}");
     let (state, (code, output)) = tokio::join!(restoring, quorate(&address, &restore));
     assert_eq!(state.0, 1);
-    assert!(code == 0 && output.contains("has restored the backup"), "{output}");
+    assert!(
+        code == 0 && output.contains("has restored the backup"),
+        "{output}"
+    );
 
     let (code, output) = quorate("", &format!("log verify {}", data.display())).await;
     assert!(code == 0 && output.contains("clean: store"), "{output}");
     let (code, json) = quorate("", &format!("--json log verify {}", data.display())).await;
     assert!(code == 0 && json.starts_with('{'), "{json}");
     let (code, refused) = quorate("", &format!("log verify {path}")).await;
-    assert!(code == 2 && refused.starts_with("quorate log: "), "{refused}");
+    assert!(
+        code == 2 && refused.starts_with("quorate log: "),
+        "{refused}"
+    );
 }
 
 #[tokio::test]
@@ -239,12 +320,18 @@ async fn local_backup_without_leader_succeeds() {
     let nodes = cluster_on(&network).await;
     let applied = nodes[0].0.take_snapshot().await.unwrap();
     network.isolate(1);
-    eventually("node 1 has no leader", async || nodes[0].0.known_leader().is_none()).await;
+    eventually("node 1 has no leader", async || {
+        nodes[0].0.known_leader().is_none()
+    })
+    .await;
     let (address, directory) = (endpoints(&nodes[..1]), tempfile::tempdir().unwrap());
     let backup = format!("backup {}", directory.path().join("counters").display());
 
     let (code, refused) = quorate(&address, &backup).await;
-    assert!(code == 1 && refused.contains("--local backs up without a leader"), "{refused}");
+    assert!(
+        code == 1 && refused.contains("--local backs up without a leader"),
+        "{refused}"
+    );
     assert_eq!(std::fs::read_dir(&directory).unwrap().count(), 0);
     let (code, output) = quorate(&address, &format!("{backup} --local")).await;
     assert_eq!(code, 0, "{output}");
@@ -256,10 +343,17 @@ async fn local_backup_without_leader_succeeds() {
 async fn completions_cover_commands_and_options() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let (code, script) = quorate("", &format!("completions {shell}")).await;
-        assert!(code == 0 && script.contains("promote") && script.contains("learner"), "{shell}: {script}");
+        assert!(
+            code == 0 && script.contains("promote") && script.contains("learner"),
+            "{shell}: {script}"
+        );
     }
     let complete = r#"source <("$0" completions bash); COMP_WORDS=(quorate remove --fo) COMP_CWORD=2
         _quorate quorate --fo remove; echo "${COMPREPLY[@]}""#;
-    let completed = Command::new("bash").args(["-c", complete, QUORATE]).output().await.unwrap();
+    let completed = Command::new("bash")
+        .args(["-c", complete, QUORATE])
+        .output()
+        .await
+        .unwrap();
     assert_eq!(completed.stdout, b"--force\n", "{completed:?}");
 }

@@ -34,16 +34,27 @@ struct Member {
 impl Member {
     /// Starts a member of the cluster of the nodes 1 to 3. Node 1 becomes the leader.
     async fn start(id: u64, links: &Links, config: NodeConfig, faults: Faults) -> Self {
-        let config = config.leader_priority((id == 1).into()).version_skew_max(Duration::ZERO);
-        let builder =
-            Node::builder("faults", id, [1, 2, 3], Machine::new(&faults)).engine::<Raft>().config(config);
-        let builder =
-            builder.storage(FaultyLog(MemoryLog::new(), faults.disk.clone())).transport(links.transport(id));
+        let config = config
+            .leader_priority((id == 1).into())
+            .version_skew_max(Duration::ZERO);
+        let builder = Node::builder("faults", id, [1, 2, 3], Machine::new(&faults))
+            .engine::<Raft>()
+            .config(config);
+        let builder = builder
+            .storage(FaultyLog(MemoryLog::new(), faults.disk.clone()))
+            .transport(links.transport(id));
         let node = builder.clock(faults.clock.clone()).start().unwrap();
-        let access = ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
-        let listener = ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
+        let access =
+            ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
+        let listener =
+            ClientListenerConfig::default().open_with_access("127.0.0.1:0", node.clone(), access);
         let page = StatusPage::open("127.0.0.1:0", node.clone());
-        Self { listener: listener.await.unwrap(), page: page.await.unwrap(), node, faults }
+        Self {
+            listener: listener.await.unwrap(),
+            page: page.await.unwrap(),
+            node,
+            faults,
+        }
     }
 
     fn endpoint(&self) -> String {
@@ -52,9 +63,14 @@ impl Member {
 
     /// Returns the response to a request of the page, with its status line and headers.
     async fn get(&self, path: &str) -> String {
-        let (mut stream, mut response) =
-            (TcpStream::connect(self.page.local_addr()).await.unwrap(), String::new());
-        stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await.unwrap();
+        let (mut stream, mut response) = (
+            TcpStream::connect(self.page.local_addr()).await.unwrap(),
+            String::new(),
+        );
+        stream
+            .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
         stream.read_to_string(&mut response).await.unwrap();
         response
     }
@@ -62,23 +78,37 @@ impl Member {
     /// Waits until the page and the metrics agree on whether there is a problem of this kind. Returns the page's data.
     async fn wait_until_shown(&self, kind: ProblemKind, is_expected: bool) -> Value {
         RERUN
-            .until(&format!("{kind:?} to be shown: {is_expected}"), async || {
-                let page: Value =
-                    serde_json::from_str(self.get("/status.json").await.split_once("\r\n\r\n").unwrap().1)
-                        .unwrap();
-                let is_on_page =
-                    page["problems"].as_array().unwrap().iter().any(|problem| problem["kind"] == kind.name());
-                let (metrics, label) = (self.get("/metrics").await, format!("kind=\"{}\"", kind.name()));
-                let mut series = metrics
-                    .lines()
-                    .filter(|line| line.starts_with("quorate_problems{") && line.contains(&label));
-                let is_in_metrics = series.any(|line| !line.ends_with(" 0"));
-                if is_on_page == is_expected && is_in_metrics == is_expected {
-                    Ok(page)
-                } else {
-                    Err(page.to_string())
-                }
-            })
+            .until(
+                &format!("{kind:?} to be shown: {is_expected}"),
+                async || {
+                    let page: Value = serde_json::from_str(
+                        self.get("/status.json")
+                            .await
+                            .split_once("\r\n\r\n")
+                            .unwrap()
+                            .1,
+                    )
+                    .unwrap();
+                    let is_on_page = page["problems"]
+                        .as_array()
+                        .unwrap()
+                        .iter()
+                        .any(|problem| problem["kind"] == kind.name());
+                    let (metrics, label) = (
+                        self.get("/metrics").await,
+                        format!("kind=\"{}\"", kind.name()),
+                    );
+                    let mut series = metrics.lines().filter(|line| {
+                        line.starts_with("quorate_problems{") && line.contains(&label)
+                    });
+                    let is_in_metrics = series.any(|line| !line.ends_with(" 0"));
+                    if is_on_page == is_expected && is_in_metrics == is_expected {
+                        Ok(page)
+                    } else {
+                        Err(page.to_string())
+                    }
+                },
+            )
             .await
     }
 
@@ -92,7 +122,12 @@ impl Member {
 
     async fn assert_clears(&self, kind: ProblemKind) {
         self.wait_until_shown(kind, false).await;
-        assert_eq!(run_until(&self.endpoint(), "status --check", "No problems.").await.0, 0);
+        assert_eq!(
+            run_until(&self.endpoint(), "status --check", "No problems.")
+                .await
+                .0,
+            0
+        );
     }
 }
 
@@ -127,16 +162,29 @@ async fn replace_third(
 async fn full_disk_of_follower_is_shown_everywhere_and_blocks_wait() {
     let ([first, second, third], _links) = cluster().await;
     third.faults.disk.used_percent.store(90, Relaxed);
-    first.assert_shows(ProblemKind::DiskLow, "Node 3: its disk has only 100.0 MiB of 1000.0 MiB free").await;
-    assert_eq!(quorate(&first.endpoint(), "status").await.0, 0, "without --check a problem is no failure");
+    first
+        .assert_shows(
+            ProblemKind::DiskLow,
+            "Node 3: its disk has only 100.0 MiB of 1000.0 MiB free",
+        )
+        .await;
+    assert_eq!(
+        quorate(&first.endpoint(), "status").await.0,
+        0,
+        "without --check a problem is no failure"
+    );
 
     third.faults.disk.used_percent.store(100, Relaxed);
-    let (page, _) = second.assert_shows(ProblemKind::DiskFull, "Node 3: its disk is full").await;
+    let (page, _) = second
+        .assert_shows(ProblemKind::DiskFull, "Node 3: its disk is full")
+        .await;
     assert_eq!(page["failures_tolerated"], 0);
     assert!(third.get("/ready").await.starts_with("HTTP/1.0 503"));
     let (code, output) = quorate(&first.endpoint(), "wait 2 --timeout 1").await;
     assert!(
-        code == 1 && output.contains("without node 2, no majority") && output.contains("disk is full"),
+        code == 1
+            && output.contains("without node 2, no majority")
+            && output.contains("disk is full"),
         "{output}"
     );
     run_until(&first.endpoint(), "wait 3", "Node 3 can be stopped.").await;
@@ -145,7 +193,10 @@ async fn full_disk_of_follower_is_shown_everywhere_and_blocks_wait() {
     run_until(&first.endpoint(), "wait 2", "Node 2 can be stopped.").await;
     second.assert_clears(ProblemKind::DiskFull).await;
     let (code, output) = quorate(&first.endpoint(), "wait 9").await;
-    assert!(code == 1 && output.contains("node 9 is not a member"), "{output}");
+    assert!(
+        code == 1 && output.contains("node 9 is not a member"),
+        "{output}"
+    );
 }
 
 #[tokio::test]
@@ -153,8 +204,12 @@ async fn voter_that_lacks_entries_does_not_count_as_reserve() {
     let ([first, second, _third], links) = cluster().await;
     links.filter(3, 2000);
     first.node.propose(vec![0; 4000]).await.unwrap();
-    let (page, _) =
-        second.assert_shows(ProblemKind::ReplicationLag, "Node 3 lacks 1 of the committed entries").await;
+    let (page, _) = second
+        .assert_shows(
+            ProblemKind::ReplicationLag,
+            "Node 3 lacks 1 of the committed entries",
+        )
+        .await;
     assert_eq!(page["failures_tolerated"], 0);
     assert_eq!(quorate(&first.endpoint(), "wait 2 --timeout 1").await.0, 1);
     links.heal();
@@ -166,7 +221,9 @@ async fn blocked_state_machine_is_reported_as_apply_lag() {
     let ([first, _second, third], _links) = cluster().await;
     third.faults.is_apply_blocked.store(true, Relaxed);
     first.node.propose(Vec::new()).await.unwrap();
-    first.assert_shows(ProblemKind::ApplyLag, "The state machine of node 3 is").await;
+    first
+        .assert_shows(ProblemKind::ApplyLag, "The state machine of node 3 is")
+        .await;
     third.faults.is_apply_blocked.store(false, Relaxed);
     first.assert_clears(ProblemKind::ApplyLag).await;
 }
@@ -176,8 +233,12 @@ async fn hung_disk_is_reported_as_slow_sync() {
     let ([first, _second, third], _links) = cluster().await;
     third.faults.disk.is_hung.store(true, Relaxed);
     first.node.propose(Vec::new()).await.unwrap();
-    let (page, _) =
-        first.assert_shows(ProblemKind::SlowSync, "Node 3: its disk has not completed a sync").await;
+    let (page, _) = first
+        .assert_shows(
+            ProblemKind::SlowSync,
+            "Node 3: its disk has not completed a sync",
+        )
+        .await;
     assert_eq!(page["failures_tolerated"], 0);
     third.faults.disk.is_hung.store(false, Relaxed);
     first.assert_clears(ProblemKind::SlowSync).await;
@@ -187,7 +248,8 @@ async fn hung_disk_is_reported_as_slow_sync() {
 async fn failed_snapshot_is_a_problem_until_a_snapshot_succeeds() {
     let ([first, _second, third], _links) = cluster().await;
     third.node.warn(
-        "a snapshot could not be taken, so the log keeps growing until one succeeds: no room".to_owned(),
+        "a snapshot could not be taken, so the log keeps growing until one succeeds: no room"
+            .to_owned(),
     );
     first
         .assert_shows(
@@ -205,7 +267,12 @@ async fn wrong_clock_is_attributed_to_its_member_by_every_observer() {
     let ([first, _second, third], _links) = cluster().await;
     third.faults.clock.set_ahead_ms(-3 * 3_600_000 - 60_000);
     for observer in [&first, &third] {
-        observer.assert_shows(ProblemKind::ClockSkew, "The wall clock of node 3 is 3 h behind").await;
+        observer
+            .assert_shows(
+                ProblemKind::ClockSkew,
+                "The wall clock of node 3 is 3 h behind",
+            )
+            .await;
     }
     third.faults.clock.set_ahead_ms(0);
     first.assert_clears(ProblemKind::ClockSkew).await;
@@ -222,14 +289,25 @@ async fn service_condition_has_start_time_and_ends_with_its_guard() {
         ));
     });
     let (page, _) = first
-        .assert_shows(ProblemKind::Other, "Node 3: mail\\u{1b}[2J is down. Start the mail server.")
+        .assert_shows(
+            ProblemKind::Other,
+            "Node 3: mail\\u{1b}[2J is down. Start the mail server.",
+        )
         .await;
     run_until(&first.endpoint(), "status", "  Since:").await;
     let since = |page: &Value| {
-        page["problems"].as_array().unwrap().iter().find(|it| it["kind"] == "other").unwrap()["since_ms"]
+        page["problems"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|it| it["kind"] == "other")
+            .unwrap()["since_ms"]
             .clone()
     };
-    assert_eq!(since(&third.wait_until_shown(ProblemKind::Other, true).await), since(&page));
+    assert_eq!(
+        since(&third.wait_until_shown(ProblemKind::Other, true).await),
+        since(&page)
+    );
     drop(guard);
     first.assert_clears(ProblemKind::Other).await;
 }
@@ -239,9 +317,15 @@ async fn status_from_one_endpoint_never_advises_removing_running_node() {
     let ([first, second, _third], links) = cluster().await;
     links.cut(2, 3);
     let (_, output) = second
-        .assert_shows(ProblemKind::BrokenLink, "Nodes 2 and 3 both run, but do not reach each other")
+        .assert_shows(
+            ProblemKind::BrokenLink,
+            "Nodes 2 and 3 both run, but do not reach each other",
+        )
         .await;
-    assert!(!output.contains("quorate remove") && output.contains("firewalls"), "{output}");
+    assert!(
+        !output.contains("quorate remove") && output.contains("firewalls"),
+        "{output}"
+    );
 
     // The members cannot tell an isolated node from a dead node. The program can, at the node's client port.
     links.cut(1, 3);
@@ -256,10 +340,15 @@ async fn status_from_one_endpoint_never_advises_removing_running_node() {
     second.assert_clears(ProblemKind::BrokenLink).await;
 
     links.filter(3, 0);
-    let page = first.wait_until_shown(ProblemKind::MemberUnresponsive, true).await;
+    let page = first
+        .wait_until_shown(ProblemKind::MemberUnresponsive, true)
+        .await;
     assert!(!page.to_string().contains("remove("), "{page:#}");
     first
-        .assert_shows(ProblemKind::MemberUnresponsive, "Node 3 has no leader, although other members do")
+        .assert_shows(
+            ProblemKind::MemberUnresponsive,
+            "Node 3 has no leader, although other members do",
+        )
         .await;
     links.heal();
     first.assert_clears(ProblemKind::MemberUnresponsive).await;
@@ -270,10 +359,22 @@ async fn lost_majority_is_one_error_with_both_remedies() {
     let ([first, second, third], links) = cluster().await;
     drop((second.listener, third.listener));
     [2, 3].into_iter().for_each(|peer| links.cut(1, peer));
-    let (page, output) =
-        first.assert_shows(ProblemKind::NoLeader, "2 of the 3 voters cannot be reached").await;
-    assert!(output.contains("`quorate recover`") && !output.contains("quorate remove"), "{output}");
-    assert_eq!(page["problems"].as_array().unwrap().iter().filter(|it| it["severity"] == "error").count(), 1);
+    let (page, output) = first
+        .assert_shows(ProblemKind::NoLeader, "2 of the 3 voters cannot be reached")
+        .await;
+    assert!(
+        output.contains("`quorate recover`") && !output.contains("quorate remove"),
+        "{output}"
+    );
+    assert_eq!(
+        page["problems"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(|it| it["severity"] == "error")
+            .count(),
+        1
+    );
     links.heal();
     first.assert_clears(ProblemKind::NoLeader).await;
 }
@@ -282,18 +383,35 @@ async fn lost_majority_is_one_error_with_both_remedies() {
 async fn stopped_wiped_and_removed_member_is_a_problem_until_it_is_added() {
     let (mut members, links) = cluster().await;
     members[2].node.fail("the disk is on fire".to_owned());
-    members[2].assert_shows(ProblemKind::Stopped, "Node 3 has stopped: the disk is on fire").await;
+    members[2]
+        .assert_shows(
+            ProblemKind::Stopped,
+            "Node 3 has stopped: the disk is on fire",
+        )
+        .await;
     members[2].node.shutdown().await;
-    members[0].wait_until_shown(ProblemKind::MemberUnreachable, true).await;
+    members[0]
+        .wait_until_shown(ProblemKind::MemberUnreachable, true)
+        .await;
 
     members[2] = Member::start(3, &links, NodeConfig::default(), Faults::default()).await;
-    members[0].assert_shows(ProblemKind::StoreRefused, "is known by another disk").await;
-    replace_third(&mut members, &links, NodeConfig::default(), Faults::default()).await;
+    members[0]
+        .assert_shows(ProblemKind::StoreRefused, "is known by another disk")
+        .await;
+    replace_third(
+        &mut members,
+        &links,
+        NodeConfig::default(),
+        Faults::default(),
+    )
+    .await;
     members[0].assert_clears(ProblemKind::StoreRefused).await;
 
     let [first, _, third] = &members;
     run_until(&first.endpoint(), "remove 3 --yes", "no longer a member").await;
-    third.assert_shows(ProblemKind::Removed, "was removed from the cluster").await;
+    third
+        .assert_shows(ProblemKind::Removed, "was removed from the cluster")
+        .await;
     run_until(&first.endpoint(), "add 3 127.0.0.1:7003", "is a voter").await;
     third.assert_clears(ProblemKind::Removed).await;
 }
@@ -303,13 +421,23 @@ async fn version_skew_and_zone_majority_end_when_member_is_replaced() {
     let zoned = |zone: &str| NodeConfig::default().zone(zone);
     let (mut members, links) = cluster_with(|id| zoned(if id == 1 { "a" } else { "b" })).await;
     members[0]
-        .assert_shows(ProblemKind::ZoneMajority, "Zone \"b\" has a majority of the voters, nodes 2 and 3")
+        .assert_shows(
+            ProblemKind::ZoneMajority,
+            "Zone \"b\" has a majority of the voters, nodes 2 and 3",
+        )
         .await;
     let newer = Faults::default();
     newer.machine_version.store(1, Relaxed);
     replace_third(&mut members, &links, zoned("c"), newer).await;
-    members[0].assert_shows(ProblemKind::VersionSkew, "with version 1 of the state machine on node 3").await;
-    members[0].wait_until_shown(ProblemKind::ZoneMajority, false).await;
+    members[0]
+        .assert_shows(
+            ProblemKind::VersionSkew,
+            "with version 1 of the state machine on node 3",
+        )
+        .await;
+    members[0]
+        .wait_until_shown(ProblemKind::ZoneMajority, false)
+        .await;
     replace_third(&mut members, &links, zoned("c"), Faults::default()).await;
     members[0].assert_clears(ProblemKind::VersionSkew).await;
 }
@@ -318,15 +446,27 @@ async fn version_skew_and_zone_majority_end_when_member_is_replaced() {
 async fn endpoints_of_two_clusters_of_one_name_are_an_error() {
     let (([ours, ..], _), ([theirs, ..], _)) = &tokio::join!(cluster(), cluster());
     let endpoints = format!("{},{}", ours.endpoint(), theirs.endpoint());
-    let (code, output) =
-        run_until(&endpoints, "status --check", "The endpoints belong to different clusters").await;
+    let (code, output) = run_until(
+        &endpoints,
+        "status --check",
+        "The endpoints belong to different clusters",
+    )
+    .await;
     assert_eq!(code, 3, "{output}");
     for member in [ours, theirs] {
         assert!(
-            output.contains(&format!("cluster ID {} has", member.node.cluster_id().unwrap())),
+            output.contains(&format!(
+                "cluster ID {} has",
+                member.node.cluster_id().unwrap()
+            )),
             "{output}"
         );
     }
-    assert!(quorate(&endpoints, "status --json").await.1.contains(r#""kind":"cluster_mismatch""#));
+    assert!(
+        quorate(&endpoints, "status --json")
+            .await
+            .1
+            .contains(r#""kind":"cluster_mismatch""#)
+    );
     assert_eq!(quorate(&endpoints, "wait 2 --timeout 1").await.0, 1);
 }

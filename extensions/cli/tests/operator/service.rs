@@ -39,7 +39,10 @@ impl Deployment {
         nodes.write_file("operator.secret", "what only operators know");
         nodes.write_file("members.secret", "what only the members know");
         nodes.write_file("page.secret", format!("{PASSWORD}\n"));
-        Self { nodes, first_port: consecutive_ports(30) }
+        Self {
+            nodes,
+            first_port: consecutive_ports(30),
+        }
     }
 
     fn address(&self, id: u64, offset: u64) -> String {
@@ -47,27 +50,46 @@ impl Deployment {
     }
 
     fn service(&self, cluster: &str, id: u64) -> Command {
-        let program = Path::new(QUORATE).with_file_name("examples").join("service");
-        assert!(program.exists(), "`cargo test -p quorate-cli` builds the example, `--test` does not");
-        let mut service = self.nodes.command_for(id, program, &format!("{cluster} {id}"));
-        service.env("PORT", self.first_port.to_string()).stdin(Stdio::null());
+        let program = Path::new(QUORATE)
+            .with_file_name("examples")
+            .join("service");
+        assert!(
+            program.exists(),
+            "`cargo test -p quorate-cli` builds the example, `--test` does not"
+        );
+        let mut service = self
+            .nodes
+            .command_for(id, program, &format!("{cluster} {id}"));
+        service
+            .env("PORT", self.first_port.to_string())
+            .stdin(Stdio::null());
         service
     }
 
     fn start(&mut self, cluster: &str, id: u64, mode_args: &[&str]) {
-        self.nodes.launch(id, self.service(cluster, id).args(mode_args));
+        self.nodes
+            .launch(id, self.service(cluster, id).args(mode_args));
     }
 
     /// Runs `quorate` repeatedly until it succeeds and its output contains `wanted`.
     fn quorate(&self, nodes: &[u64], arguments: &str, wanted: &str) -> String {
         let endpoints: Vec<_> = nodes.iter().map(|id| self.address(*id, CLIENT)).collect();
         let mut quorate = Command::new(QUORATE);
-        quorate.env("QUORATE_ENDPOINTS", endpoints.join(",")).env("QUORATE_SECRET_FILE", "operator.secret");
-        quorate.args(arguments.split(' ')).current_dir(self.nodes.directory()).stdin(Stdio::null());
+        quorate
+            .env("QUORATE_ENDPOINTS", endpoints.join(","))
+            .env("QUORATE_SECRET_FILE", "operator.secret");
+        quorate
+            .args(arguments.split(' '))
+            .current_dir(self.nodes.directory())
+            .stdin(Stdio::null());
         RERUN.until_blocking(&format!("{wanted:?} from quorate {arguments}"), || {
             let ended = run_to_end(&mut quorate);
             let output = String::from_utf8([ended.stdout, ended.stderr].concat()).unwrap();
-            if ended.status.success() && output.contains(wanted) { Ok(output) } else { Err(output) }
+            if ended.status.success() && output.contains(wanted) {
+                Ok(output)
+            } else {
+                Err(output)
+            }
         })
     }
 
@@ -75,8 +97,12 @@ impl Deployment {
     fn add(&self, cluster: &str, amount: u64) -> u64 {
         let members = [1, 2, 3].map(|id| (id, self.address(id, CLIENT)));
         Runtime::new().unwrap().block_on(async {
-            let remotes = Remote::members_with_secret(cluster, members, Secret::new(SECRET).unwrap());
-            Client::<Sum>::with_config(remotes, ClientConfig::default()).execute(&amount).await.unwrap()
+            let remotes =
+                Remote::members_with_secret(cluster, members, Secret::new(SECRET).unwrap());
+            Client::<Sum>::with_config(remotes, ClientConfig::default())
+                .execute(&amount)
+                .await
+                .unwrap()
         })
     }
 }
@@ -86,11 +112,20 @@ fn page_of_service_needs_password_except_for_health() {
     let mut deployment = Deployment::new();
     deployment.start("counters", 1, &[]);
     let page = deployment.address(1, PAGE);
-    assert!(eventually_blocking("the page", || http::get(&page, "/health")).starts_with("HTTP/1.1 200"));
+    assert!(
+        eventually_blocking("the page", || http::get(&page, "/health")).starts_with("HTTP/1.1 200")
+    );
     for path in ["/", "/status.json", "/metrics"] {
         let refused = http::get(&page, path).unwrap();
-        assert!(refused.starts_with("HTTP/1.1 401") && !refused.contains("counters"), "{refused}");
-        assert!(http::get_with_token(&page, path, PASSWORD).unwrap().starts_with("HTTP/1.1 200"));
+        assert!(
+            refused.starts_with("HTTP/1.1 401") && !refused.contains("counters"),
+            "{refused}"
+        );
+        assert!(
+            http::get_with_token(&page, path, PASSWORD)
+                .unwrap()
+                .starts_with("HTTP/1.1 200")
+        );
     }
 }
 
@@ -144,13 +179,18 @@ fn recovery_needs_no_support_from_service() {
     );
     let shown = deployment.quorate(&[], "recover counters/1", "Nothing was done.");
     let store = shown.split_whitespace().next_back().unwrap();
-    let recover =
-        format!("recover counters/1 --new-cluster counters-2 --into counters-2/1 --accept-loss-of {store}");
+    let recover = format!(
+        "recover counters/1 --new-cluster counters-2 --into counters-2/1 --accept-loss-of {store}"
+    );
     deployment.quorate(&[], &recover, next_step);
     deployment.start("counters-2", 1, &[]);
     for id in [2, 3] {
         deployment.start("counters-2", id, &["join"]);
-        deployment.quorate(&[1], &format!("add {id} {}", deployment.address(id, PEER)), "is a voter");
+        deployment.quorate(
+            &[1],
+            &format!("add {id} {}", deployment.address(id, PEER)),
+            "is a voter",
+        );
     }
     deployment.nodes.terminate(1);
     assert_eq!(deployment.add("counters-2", 100), 111);
@@ -161,7 +201,11 @@ fn service_without_page_password_fails_to_start() {
     let deployment = Deployment::new();
     let startup_error = || output_of(&mut deployment.service("counters", 1)).unwrap_err();
     let file = deployment.nodes.write_file("page.secret", " \n");
-    assert!(startup_error().contains("cannot read the page's password from page.secret: it is empty"));
+    assert!(
+        startup_error().contains("cannot read the page's password from page.secret: it is empty")
+    );
     remove_file(file).unwrap();
-    assert!(startup_error().contains("cannot read the page's password from page.secret: No such file"));
+    assert!(
+        startup_error().contains("cannot read the page's password from page.secret: No such file")
+    );
 }

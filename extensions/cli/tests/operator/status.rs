@@ -20,19 +20,35 @@ async fn status_shows_newest_leader_warnings_not_as_problems() {
         (1..=5).for_each(|step| node.warn(format!("step {step} of node {}", node.id())));
         node.warn(format!("{SUSPICION}\x1b[2J\nNo problems?"));
         eventually("the warnings are in the status", async || {
-            node.status().notes.iter().any(|note| note.starts_with(SUSPICION))
+            node.status()
+                .notes
+                .iter()
+                .any(|note| note.starts_with(SUSPICION))
         })
         .await;
     }
     let (code, status) = run_until(&endpoints, "status", "No problems.\n").await;
     let leader = status.split(' ').nth(1).unwrap();
-    let (_, warnings) =
-        status.split_once(&format!("\n\nPast warnings of node {leader}, the newest last (")).expect(&status);
-    let warnings: Vec<_> = warnings.lines().skip(1).map(|line| line.split(" (").next().unwrap()).collect();
+    let (_, warnings) = status
+        .split_once(&format!(
+            "\n\nPast warnings of node {leader}, the newest last ("
+        ))
+        .expect(&status);
+    let warnings: Vec<_> = warnings
+        .lines()
+        .skip(1)
+        .map(|line| line.split(" (").next().unwrap())
+        .collect();
     assert_eq!((code, warnings.len()), (0, 5), "{status}");
     // On a loaded machine, the node may have added other warnings.
-    let newest = [format!("  step 5 of node {leader}"), format!("  {SUSPICION}\\u{{1b}}[2J\\nNo problems?")];
-    assert!(warnings.windows(2).any(|two| two == newest) && !status.contains("step 1"), "{status}");
+    let newest = [
+        format!("  step 5 of node {leader}"),
+        format!("  {SUSPICION}\\u{{1b}}[2J\\nNo problems?"),
+    ];
+    assert!(
+        warnings.windows(2).any(|two| two == newest) && !status.contains("step 1"),
+        "{status}"
+    );
 }
 
 #[tokio::test]
@@ -44,7 +60,8 @@ async fn status_shows_reason_and_last_move_of_leader_placement() {
     let (_, status) = run_until(&endpoints, "status", reason).await;
     assert!(status.starts_with("Node 2 leads"), "{status}");
     run_until(&endpoints, "transfer 3", "Node 3 leads").await;
-    let suspended = "because an operator chose the leader. Last move: from node 2 to node 3 in term";
+    let suspended =
+        "because an operator chose the leader. Last move: from node 2 to node 3 in term";
     run_until(&endpoints, "status", suspended).await;
     run_until(&endpoints, "status --json", suspended).await;
 }
@@ -52,9 +69,16 @@ async fn status_shows_reason_and_last_move_of_leader_placement() {
 #[tokio::test]
 async fn watch_prints_updates_until_broken_pipe() {
     let nodes = cluster().await;
-    for (arguments, repeated_text) in [("watch", "NODE  ADDRESS"), ("watch --json", r#"[{"endpoint":"#)] {
+    for (arguments, repeated_text) in [
+        ("watch", "NODE  ADDRESS"),
+        ("watch --json", r#"[{"endpoint":"#),
+    ] {
         let (mut command, _secret) = operator_command(QUORATE, &endpoints(&nodes[..1]));
-        let mut watch = command.args(arguments.split(' ')).stdout(Stdio::piped()).spawn().unwrap();
+        let mut watch = command
+            .args(arguments.split(' '))
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
         let mut wait_for_line = async |wanted: &str| loop {
             let line = lines.next_line().await.unwrap().unwrap();
@@ -63,11 +87,19 @@ async fn watch_prints_updates_until_broken_pipe() {
                 break;
             }
         };
-        timeout(TIMEOUT, wait_for_line(repeated_text)).await.unwrap();
+        timeout(TIMEOUT, wait_for_line(repeated_text))
+            .await
+            .unwrap();
         let warning = format!("warning for {arguments}.");
         nodes[0].0.warn(warning.clone());
         timeout(TIMEOUT, wait_for_line(&warning)).await.unwrap();
         drop(lines);
-        assert!(timeout(TIMEOUT, watch.wait()).await.unwrap().unwrap().success());
+        assert!(
+            timeout(TIMEOUT, watch.wait())
+                .await
+                .unwrap()
+                .unwrap()
+                .success()
+        );
     }
 }

@@ -21,9 +21,11 @@ struct Terminal {
 
 /// Returns true if `script` is installed. Otherwise prints that `test` is skipped.
 fn has_terminal(test: &str) -> bool {
-    let version = std::process::Command::new("script").arg("--version").output();
-    let has_terminal =
-        version.is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("util-linux"));
+    let version = std::process::Command::new("script")
+        .arg("--version")
+        .output();
+    let has_terminal = version
+        .is_ok_and(|version| String::from_utf8_lossy(&version.stdout).contains("util-linux"));
     if !has_terminal {
         println!("skipped: {test}: `script` of util-linux is not installed");
     }
@@ -40,9 +42,21 @@ impl Terminal {
             &format!("exec \"$PROGRAM\" {arguments}"),
             "/dev/null",
         ]);
-        script.env("PROGRAM", QUORATE).env("SHELL", "/bin/sh").env("TERM", "xterm").env_remove("NO_COLOR");
-        let script = script.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        Self { script, output: Vec::new(), _secret: secret }
+        script
+            .env("PROGRAM", QUORATE)
+            .env("SHELL", "/bin/sh")
+            .env("TERM", "xterm")
+            .env_remove("NO_COLOR");
+        let script = script
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        Self {
+            script,
+            output: Vec::new(),
+            _secret: secret,
+        }
     }
 
     /// Waits until the terminal shows `wanted`. Returns false if the program exits first.
@@ -57,7 +71,9 @@ impl Terminal {
             true
         };
         let shows = timeout(TIMEOUT, reading).await;
-        shows.unwrap_or_else(|_| panic!("no {wanted:?} in {}", String::from_utf8_lossy(&self.output)))
+        shows.unwrap_or_else(|_| {
+            panic!("no {wanted:?} in {}", String::from_utf8_lossy(&self.output))
+        })
     }
 
     /// Runs `quorate` repeatedly until it shows `wanted`, because an election may interfere on a loaded machine.
@@ -74,7 +90,13 @@ impl Terminal {
     }
 
     async fn enter(&mut self, line: &str) {
-        self.script.stdin.as_mut().unwrap().write_all(format!("{line}\n").as_bytes()).await.unwrap();
+        self.script
+            .stdin
+            .as_mut()
+            .unwrap()
+            .write_all(format!("{line}\n").as_bytes())
+            .await
+            .unwrap();
     }
 }
 
@@ -86,7 +108,12 @@ async fn risky_removal_proceeds_only_after_confirmation() {
     let nodes = cluster().await;
     let endpoints = endpoints(&nodes[..2]);
     let prompt = async || {
-        Terminal::run_until_shown(&endpoints, "remove 3", "stops the cluster. Continue? [y/N] ").await
+        Terminal::run_until_shown(
+            &endpoints,
+            "remove 3",
+            "stops the cluster. Continue? [y/N] ",
+        )
+        .await
     };
     for answer in ["", "n"] {
         let mut terminal = prompt().await;
@@ -102,7 +129,10 @@ async fn risky_removal_proceeds_only_after_confirmation() {
             break;
         }
     }
-    eventually("node 3 is removed", async || !nodes[0].0.status().membership.contains(NodeId(3))).await;
+    eventually("node 3 is removed", async || {
+        !nodes[0].0.status().membership.contains(NodeId(3))
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -117,10 +147,19 @@ async fn backup_and_catch_up_show_progress_bars() {
     let mut terminal =
         Terminal::run_until_shown(&endpoints, &format!("{backup} --overwrite"), " B of ").await;
     assert!(terminal.shows("backup of cluster counters").await);
-    assert!(Terminal::run(&endpoints, "backup -").shows("redirect standard output").await);
-    assert!(Terminal::run(&endpoints, "restore -").shows("redirect standard input").await);
+    assert!(
+        Terminal::run(&endpoints, "backup -")
+            .shows("redirect standard output")
+            .await
+    );
+    assert!(
+        Terminal::run(&endpoints, "restore -")
+            .shows("redirect standard input")
+            .await
+    );
 
     network.isolate(4);
-    let mut terminal = Terminal::run_until_shown(&endpoints, "add 4 127.0.0.1:7004", " entries behind").await;
+    let mut terminal =
+        Terminal::run_until_shown(&endpoints, "add 4 127.0.0.1:7004", " entries behind").await;
     assert!(terminal.shows("node 4 catches up").await);
 }

@@ -27,7 +27,9 @@ impl Contents {
     /// Exports the keys and their history. Sorts all keys from before the compaction, so call it off the latency-critical path.
     pub fn export(&self) -> Export {
         let mut oldest = Vec::new();
-        self.visit(&KeyRange::all(), self.compacted().prev(), |pair| oldest.push(pair.clone()));
+        self.visit(&KeyRange::all(), self.compacted().prev(), |pair| {
+            oldest.push(pair.clone())
+        });
         oldest.sort_by_key(|pair| pair.mod_revision);
         Export {
             oldest: oldest.into(),
@@ -53,7 +55,11 @@ impl Iterator for Export {
     fn next(&mut self) -> Option<Event> {
         if let Some(pair) = self.oldest.get(self.oldest_taken) {
             self.oldest_taken += 1;
-            return Some(Event { now: pair.clone(), before: None, is_delete: false });
+            return Some(Event {
+                now: pair.clone(),
+                before: None,
+                is_delete: false,
+            });
         }
         while self.events_taken == self.events.len() {
             let (revision, events) = self.history.since(self.next).next()?;

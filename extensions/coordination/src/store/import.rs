@@ -36,13 +36,19 @@ impl Import {
         store.contents.set_revisions(Revision::FIRST, compacted);
         // Use monotonic time from the start, so that no wall clock of the new cluster expires a lease early.
         store.leases.elapse(0, 0);
-        Self { store, newest: Revision::FIRST, events: Vec::new() }
+        Self {
+            store,
+            newest: Revision::FIRST,
+            events: Vec::new(),
+        }
     }
 
     /// Adds a lease, which restarts with its full TTL. The TTL is clamped to the store's limits.
     pub fn lease(&mut self, lease: LeaseId, ttl_seconds: u64) {
         if lease.0 != 0 && self.store.leases.get(lease).is_none() {
-            self.store.leases.grant(lease, ttl_seconds.clamp(TTL_SECONDS_MIN, TTL_SECONDS_MAX));
+            self.store
+                .leases
+                .grant(lease, ttl_seconds.clamp(TTL_SECONDS_MIN, TTL_SECONDS_MAX));
         }
     }
 
@@ -70,9 +76,15 @@ impl Import {
     /// that the key is kept.
     pub fn finish(mut self, revision: Revision) -> Store {
         self.commit();
-        let Store { contents, leases, .. } = &mut self.store;
+        let Store {
+            contents, leases, ..
+        } = &mut self.store;
         let revision = revision.max(self.newest).max(contents.compacted());
-        let compacted = if revision > self.newest { revision } else { contents.compacted() };
+        let compacted = if revision > self.newest {
+            revision
+        } else {
+            contents.compacted()
+        };
         contents.set_revisions(revision, compacted);
         contents.reclaim(usize::MAX);
         contents.visit(&KeyRange::all(), revision, |pair| {
@@ -88,12 +100,19 @@ impl Import {
     /// Makes `revision` the revision of the next change, and commits the previous revision.
     fn begin(&mut self, revision: Revision) -> Result<(), Failure> {
         if revision < self.newest || revision == Revision::FIRST {
-            return Err(Failure(format!("a change of revision {revision} follows revision {}", self.newest)));
+            return Err(Failure(format!(
+                "a change of revision {revision} follows revision {}",
+                self.newest
+            )));
         }
         if revision > self.newest {
             self.commit();
             let contents = &mut self.store.contents;
-            let gap_ends = if revision.prev() > self.newest { revision.prev() } else { Revision::ZERO };
+            let gap_ends = if revision.prev() > self.newest {
+                revision.prev()
+            } else {
+                Revision::ZERO
+            };
             contents.set_revisions(revision.prev(), contents.compacted().max(gap_ends));
             self.newest = revision;
         }
@@ -135,14 +154,26 @@ impl Contents {
     pub(super) fn put_verbatim(&mut self, pair: KeyValue) -> Event {
         let (before, now) = (self.get(&pair.key).cloned(), Arc::new(pair));
         self.insert_verbatim(now.clone());
-        Event { now, before, is_delete: false }
+        Event {
+            now,
+            before,
+            is_delete: false,
+        }
     }
 
     pub(super) fn delete_verbatim(&mut self, key: Bytes) -> Event {
         let mod_revision = self.revision().next();
         self.delete(&key).unwrap_or_else(|| {
-            let now = Arc::new(KeyValue { key, mod_revision, ..KeyValue::default() });
-            Event { now, before: None, is_delete: true }
+            let now = Arc::new(KeyValue {
+                key,
+                mod_revision,
+                ..KeyValue::default()
+            });
+            Event {
+                now,
+                before: None,
+                is_delete: true,
+            }
         })
     }
 }

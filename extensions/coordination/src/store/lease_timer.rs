@@ -81,7 +81,10 @@ impl LeaseTimer {
         }
         let due_until = time.checked_sub(if leads { LEADER_DELAY } else { FOLLOWER_DELAY })?;
         let expired = self.due(leases, due_until);
-        (!expired.is_empty()).then_some(Command::Expire { read_at_ms: leases.clock_ms, leases: expired })
+        (!expired.is_empty()).then_some(Command::Expire {
+            read_at_ms: leases.clock_ms,
+            leases: expired,
+        })
     }
 
     /// Returns the remaining TTL of `lease` in `store`, or `None` if the timer does not know that time.
@@ -91,12 +94,17 @@ impl LeaseTimer {
     }
 
     fn is_stalled(&self, now: Duration) -> bool {
-        self.progress.is_some_and(|(_, seen_at)| now.saturating_sub(seen_at) > STALL)
+        self.progress
+            .is_some_and(|(_, seen_at)| now.saturating_sub(seen_at) > STALL)
     }
 
     fn record_progress(&mut self, store: &Store, now: Duration) {
         let (clock_ms, next_serial) = (store.leases.clock_ms, store.leases.next_serial);
-        let current = Progress { clock_ms, revision: store.contents.revision(), next_serial };
+        let current = Progress {
+            clock_ms,
+            revision: store.contents.revision(),
+            next_serial,
+        };
         if let Some((last, seen_at)) = self.progress {
             if last == current {
                 return;
@@ -109,7 +117,8 @@ impl LeaseTimer {
                 self.uncounted += gap;
             }
             // The member catches up with its log, so the renewals that it has seen are older than they seemed.
-            if Duration::from_millis(clock_ms.saturating_sub(last.clock_ms + 2 * STEP_MAX_MS)) > gap {
+            if Duration::from_millis(clock_ms.saturating_sub(last.clock_ms + 2 * STEP_MAX_MS)) > gap
+            {
                 self.next_serial = 0;
             }
         }
@@ -119,8 +128,11 @@ impl LeaseTimer {
     fn record_renewals(&mut self, leases: &Leases, time: Duration) {
         for (serial, lease) in leases.renewals_from(self.next_serial) {
             // The lease clock never gains more than 1 step on real time.
-            let age_ms = leases.clock_ms.saturating_sub(leases.renewed_at_ms(lease) + STEP_MAX_MS);
-            let measured = time + Duration::from_millis((lease.ttl_seconds * 1000).saturating_sub(age_ms));
+            let age_ms = leases
+                .clock_ms
+                .saturating_sub(leases.renewed_at_ms(lease) + STEP_MAX_MS);
+            let measured =
+                time + Duration::from_millis((lease.ttl_seconds * 1000).saturating_sub(age_ms));
             let deadline = self.deadlines.entry(serial).or_insert(measured);
             self.queue.remove(&(*deadline, serial));
             *deadline = measured.min(*deadline);
@@ -128,8 +140,10 @@ impl LeaseTimer {
         }
         self.next_serial = leases.next_serial;
         if self.deadlines.len() > 2 * leases.len() + OBSOLETE_MIN {
-            self.deadlines.retain(|serial, _| leases.by_serial(*serial).is_some());
-            self.queue.retain(|(_, serial)| self.deadlines.contains_key(serial));
+            self.deadlines
+                .retain(|serial, _| leases.by_serial(*serial).is_some());
+            self.queue
+                .retain(|(_, serial)| self.deadlines.contains_key(serial));
         }
     }
 
@@ -140,7 +154,11 @@ impl LeaseTimer {
             match leases.by_serial(serial) {
                 Some(_) if due.len() == LEASES_PER_COMMAND_MAX => break,
                 // Until the lease clock has advanced, the command could not tell this renewal from a later renewal.
-                Some(lease) => due.extend(leases.is_renewed_before(lease, leases.clock_ms).then_some(lease)),
+                Some(lease) => due.extend(
+                    leases
+                        .is_renewed_before(lease, leases.clock_ms)
+                        .then_some(lease),
+                ),
                 None => obsolete.push((deadline, serial)),
             }
         }

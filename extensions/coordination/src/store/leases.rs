@@ -64,7 +64,10 @@ pub struct LeaseClock {
 }
 
 fn digest(id: LeaseId, ttl_seconds: u64) -> u64 {
-    let crc = crc32c::crc32c_append(crc32c::crc32c(&id.0.to_le_bytes()), &ttl_seconds.to_le_bytes());
+    let crc = crc32c::crc32c_append(
+        crc32c::crc32c(&id.0.to_le_bytes()),
+        &ttl_seconds.to_le_bytes(),
+    );
     u64::from(crc) << 16
 }
 
@@ -94,7 +97,9 @@ impl Leases {
         if !mutated("lease/log-time-counts") {
             self.source = TimeSource::Monotonic;
         }
-        self.clock_ms = self.clock_ms.max(since_ms.min(self.clock_ms) + waited_ms.min(self.step_max_ms()));
+        self.clock_ms = self
+            .clock_ms
+            .max(since_ms.min(self.clock_ms) + waited_ms.min(self.step_max_ms()));
     }
 
     /// Returns the current cap on a single step of the lease clock.
@@ -102,9 +107,15 @@ impl Leases {
         if mutated("lease/no-slack") {
             return STEP_MAX_MS;
         }
-        let is_near =
-            self.expiries.get_min().is_some_and(|(end_ms, _)| *end_ms <= self.clock_ms + NEAR_EXPIRY_MS);
-        if is_near { SHORT_STEP_MAX_MS } else { STEP_MAX_MS }
+        let is_near = self
+            .expiries
+            .get_min()
+            .is_some_and(|(end_ms, _)| *end_ms <= self.clock_ms + NEAR_EXPIRY_MS);
+        if is_near {
+            SHORT_STEP_MAX_MS
+        } else {
+            STEP_MAX_MS
+        }
     }
 
     /// Returns the safety margin that is added to a TTL. A member's clock may run 10 % faster than the client's clock, and a wait may have
@@ -114,8 +125,14 @@ impl Leases {
             return 0;
         }
         // A short lease is within `NEAR_EXPIRY_MS` of its expiry from its renewal on, so all its steps are short.
-        let is_short = self.is_measured() && ttl_seconds * 1100 + SHORT_STEP_MAX_MS <= NEAR_EXPIRY_MS;
-        ttl_seconds * 100 + if is_short { SHORT_STEP_MAX_MS } else { STEP_MAX_MS }
+        let is_short =
+            self.is_measured() && ttl_seconds * 1100 + SHORT_STEP_MAX_MS <= NEAR_EXPIRY_MS;
+        ttl_seconds * 100
+            + if is_short {
+                SHORT_STEP_MAX_MS
+            } else {
+                STEP_MAX_MS
+            }
     }
 
     /// Returns the expiry time of a lease that is renewed now.
@@ -126,7 +143,10 @@ impl Leases {
     /// Returns a reading of the lease clock, or `None` if there are no leases.
     pub(crate) fn clock(&self) -> Option<LeaseClock> {
         let tick = Duration::from_millis(self.step_max_ms() / 2);
-        (!self.expiries.is_empty()).then_some(LeaseClock { now_ms: self.clock_ms, tick })
+        (!self.expiries.is_empty()).then_some(LeaseClock {
+            now_ms: self.clock_ms,
+            tick,
+        })
     }
 
     /// Returns true if the lease clock uses monotonic time instead of log time.
@@ -142,7 +162,11 @@ impl Leases {
     /// Returns the remaining TTL of `lease`, without the safety margin.
     pub(crate) fn left_seconds(&self, lease: &Lease) -> u64 {
         let margin_ms = self.margin_ms(lease.ttl_seconds);
-        lease.end_ms.saturating_sub(self.clock_ms).saturating_sub(margin_ms).div_ceil(1000)
+        lease
+            .end_ms
+            .saturating_sub(self.clock_ms)
+            .saturating_sub(margin_ms)
+            .div_ceil(1000)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (LeaseId, &Lease)> {
@@ -156,12 +180,15 @@ impl Leases {
 
     /// Returns the lease clock at the last grant or renewal of `lease`, or a later time.
     pub(crate) fn renewed_at_ms(&self, lease: &Lease) -> u64 {
-        lease.end_ms.saturating_sub(lease.ttl_seconds * 1000 + self.margin_ms(lease.ttl_seconds))
+        lease
+            .end_ms
+            .saturating_sub(lease.ttl_seconds * 1000 + self.margin_ms(lease.ttl_seconds))
     }
 
     /// Returns true if the lease exists, and was not granted or renewed since the lease clock reached `clock_ms`.
     pub(crate) fn is_renewed_before(&self, id: LeaseId, clock_ms: u64) -> bool {
-        self.get(id).is_some_and(|lease| self.renewed_at_ms(lease) < clock_ms)
+        self.get(id)
+            .is_some_and(|lease| self.renewed_at_ms(lease) < clock_ms)
     }
 
     /// Returns the lease whose last grant or renewal has the number `serial`.
@@ -171,7 +198,9 @@ impl Leases {
 
     /// Returns the leases whose serial number is at least `first`, with that number.
     pub(crate) fn renewals_from(&self, first: u64) -> impl Iterator<Item = (u64, &Lease)> {
-        self.serials.range(first..).filter_map(|(serial, id)| Some((*serial, self.get(*id)?)))
+        self.serials
+            .range(first..)
+            .filter_map(|(serial, id)| Some((*serial, self.get(*id)?)))
     }
 
     pub(crate) fn grant(&mut self, id: LeaseId, ttl_seconds: u64) {
@@ -181,7 +210,15 @@ impl Leases {
     /// Inserts a lease with the given expiry time. The caller attaches its keys afterwards.
     pub(crate) fn insert_verbatim(&mut self, id: LeaseId, ttl_seconds: u64, end_ms: u64) {
         self.digest = self.digest.wrapping_add(digest(id, ttl_seconds));
-        self.by_id.insert(id, Lease { ttl_seconds, end_ms, keys: OrdSet::new(), serial: self.next_serial });
+        self.by_id.insert(
+            id,
+            Lease {
+                ttl_seconds,
+                end_ms,
+                keys: OrdSet::new(),
+                serial: self.next_serial,
+            },
+        );
         self.serials.insert(self.next_serial, id);
         self.next_serial += 1;
         self.expiries.insert((end_ms, id));
@@ -190,7 +227,9 @@ impl Leases {
     /// Restarts the TTL of a lease. Returns the TTL in seconds, or 0 if the lease has ended.
     pub(crate) fn renew(&mut self, id: LeaseId) -> u64 {
         let end_ms = self.get(id).map(|lease| self.end_ms(lease.ttl_seconds));
-        let (Some(lease), Some(end_ms)) = (self.by_id.get_mut(&id), end_ms) else { return 0 };
+        let (Some(lease), Some(end_ms)) = (self.by_id.get_mut(&id), end_ms) else {
+            return 0;
+        };
         if mutated("lease/renewal-not-counted") {
             return lease.ttl_seconds;
         }
@@ -219,7 +258,10 @@ impl Leases {
 
     /// Returns the expired lease with the earliest expiry time, if any.
     pub(crate) fn first_expired(&self) -> Option<LeaseId> {
-        self.expiries.get_min().filter(|(end_ms, _)| *end_ms <= self.clock_ms).map(|(_, id)| *id)
+        self.expiries
+            .get_min()
+            .filter(|(end_ms, _)| *end_ms <= self.clock_ms)
+            .map(|(_, id)| *id)
     }
 
     /// Detaches `key` from the lease `from`, and attaches it to the lease `to`.

@@ -77,7 +77,10 @@ impl StateMachine for Store {
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
         let watches = self.watches.clone();
-        *self = Self { watches, ..snapshot::read(from, self.leases.next_serial)? };
+        *self = Self {
+            watches,
+            ..snapshot::read(from, self.leases.next_serial)?
+        };
         self.watches.reset(&self.contents);
         Ok(())
     }
@@ -136,20 +139,33 @@ impl Store {
     ///
     /// # Errors
     /// The reason why the command was rejected.
-    pub fn apply_with_limit(&mut self, at: ApplyContext, command: Command, operations_max: usize) -> Answer {
+    pub fn apply_with_limit(
+        &mut self,
+        at: ApplyContext,
+        command: Command,
+        operations_max: usize,
+    ) -> Answer {
         let (before, added_bytes) = (self.contents.revision(), command.added_bytes_max());
         let response = self.execute(at, command, operations_max);
-        let created: usize = self.contents.changes_from(before.next()).map(|(_, events)| events.len()).sum();
+        let created: usize = self
+            .contents
+            .changes_from(before.next())
+            .map(|(_, events)| events.len())
+            .sum();
         // Reclaim faster than the history grows, so that the compacted part is eventually freed. Free at least as many bytes as the command
         // adds, so that large values do not pile up on top of many small compacted events.
-        self.contents.reclaim(RECLAIMED_MIN + 2 * created + (added_bytes / EVENT_BYTES) as usize);
+        self.contents
+            .reclaim(RECLAIMED_MIN + 2 * created + (added_bytes / EVENT_BYTES) as usize);
         self.watches.dispatch(&self.contents);
         response
     }
 
     fn execute(&mut self, at: ApplyContext, command: Command, operations_max: usize) -> Answer {
         match command {
-            Command::Elapsed { since_ms, waited_ms } => self.leases.elapse(since_ms, waited_ms),
+            Command::Elapsed {
+                since_ms,
+                waited_ms,
+            } => self.leases.elapse(since_ms, waited_ms),
             _ => self.leases.advance(at.time),
         }
         let newest = self.contents.revision();
@@ -161,9 +177,10 @@ impl Store {
                 Ok(Done::Transaction(txn.transact(&transaction, plan)))
             }
             // The client cannot know the revisions that `expire_leases` has just created.
-            Command::Compact(revision) if revision > newest => {
-                Err(Refusal::Future { asked: revision, newest })
-            }
+            Command::Compact(revision) if revision > newest => Err(Refusal::Future {
+                asked: revision,
+                newest,
+            }),
             Command::Compact(revision) => {
                 self.contents.compact(revision)?;
                 Ok(Done::Revision(self.contents.revision()))
@@ -172,8 +189,14 @@ impl Store {
             Command::Revoke(lease) => self.revoke(lease),
             Command::Renew(leases) => {
                 let revision = self.contents.revision();
-                let ttls_seconds = leases.into_iter().map(|lease| self.leases.renew(lease)).collect();
-                Ok(Done::Renewed { revision, ttls_seconds })
+                let ttls_seconds = leases
+                    .into_iter()
+                    .map(|lease| self.leases.renew(lease))
+                    .collect();
+                Ok(Done::Renewed {
+                    revision,
+                    ttls_seconds,
+                })
             }
             Command::Expire { read_at_ms, leases } => {
                 for lease in leases {
@@ -217,24 +240,39 @@ impl Store {
 
     fn grant(&mut self, at: ApplyContext, lease: Option<LeaseId>, ttl_seconds: u64) -> Answer {
         if ttl_seconds > TTL_SECONDS_MAX {
-            return Err(Refusal::LeaseTooLong { max_seconds: TTL_SECONDS_MAX });
+            return Err(Refusal::LeaseTooLong {
+                max_seconds: TTL_SECONDS_MAX,
+            });
         }
         let lease = match lease {
             Some(lease) if lease.0 <= 0 => return Err(Refusal::NoLease(lease)),
-            Some(lease) if self.leases.get(lease).is_some() => return Err(Refusal::LeaseExists(lease)),
+            Some(lease) if self.leases.get(lease).is_some() => {
+                return Err(Refusal::LeaseExists(lease));
+            }
             Some(lease) => lease,
             None => self.unused_lease_id(at),
         };
         let ttl_seconds = ttl_seconds.max(TTL_SECONDS_MIN);
         self.leases.grant(lease, ttl_seconds);
-        Ok(Done::Granted { revision: self.contents.revision(), lease, ttl_seconds })
+        Ok(Done::Granted {
+            revision: self.contents.revision(),
+            lease,
+            ttl_seconds,
+        })
     }
 
     /// Returns an unused lease ID. The ID also depends on the revision, because log indexes may restart after a restore, and the ID of an
     /// earlier lease must not be reused.
     fn unused_lease_id(&self, at: ApplyContext) -> LeaseId {
-        let parts = [at.index.0, at.offset.into(), self.contents.revision().0, self.leases.clock_ms];
-        let mix = |mixed: u64, part: &u64| (mixed.rotate_left(23) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let parts = [
+            at.index.0,
+            at.offset.into(),
+            self.contents.revision().0,
+            self.leases.clock_ms,
+        ];
+        let mix = |mixed: u64, part: &u64| {
+            (mixed.rotate_left(23) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+        };
         let mut id = parts.iter().fold(0, mix) >> 1;
         while id == 0 || self.leases.get(LeaseId(id.cast_signed())).is_some() {
             id = (id + 1) & i64::MAX.cast_unsigned();
@@ -253,7 +291,9 @@ impl Store {
     /// Removes expired leases and their keys, each lease in its own revision.
     fn expire_leases(&mut self) {
         for _ in 0..EXPIRATIONS_MAX {
-            let Some(lease) = self.leases.first_expired() else { return };
+            let Some(lease) = self.leases.first_expired() else {
+                return;
+            };
             self.end_lease(lease);
         }
     }

@@ -50,7 +50,10 @@ impl Plan {
         };
         planner.decide(Branches::of(transaction))?;
         let before = planner.reads_earlier.then(|| contents.clone());
-        Ok(Self { outcomes: planner.outcomes.into_iter(), before })
+        Ok(Self {
+            outcomes: planner.outcomes.into_iter(),
+            before,
+        })
     }
 
     pub(crate) fn next_outcome(&mut self) -> bool {
@@ -62,7 +65,10 @@ impl Plan {
     }
 }
 
-const READ_LIMIT_EXCEEDED: Refusal = Refusal::ReadsTooMuch { keys_max: KEYS_MAX, bytes_max: BYTES_MAX };
+const READ_LIMIT_EXCEEDED: Refusal = Refusal::ReadsTooMuch {
+    keys_max: KEYS_MAX,
+    bytes_max: BYTES_MAX,
+};
 
 /// The state of building a [`Plan`], with the remaining read budgets.
 struct Planner<'a> {
@@ -84,8 +90,12 @@ impl<'a> Planner<'a> {
         }
         succeeds |= mutated("store/conditions-ignored");
         self.outcomes.push(succeeds);
-        steps(if succeeds { transaction.success } else { transaction.failure })
-            .try_for_each(|step| self.check(step))
+        steps(if succeeds {
+            transaction.success
+        } else {
+            transaction.failure
+        })
+        .try_for_each(|step| self.check(step))
     }
 
     fn check(&mut self, step: Step<'a>) -> Result<(), Refusal> {
@@ -101,25 +111,36 @@ impl<'a> Planner<'a> {
                 self.charge_scan(&query.range, query.revision, returned)
             }
             Step::Put(put) => self.check_put(put),
-            Step::Delete(delete) => {
-                self.charge_scan(&delete.range, None, if delete.returns_previous { u64::MAX } else { 0 })
-            }
+            Step::Delete(delete) => self.charge_scan(
+                &delete.range,
+                None,
+                if delete.returns_previous { u64::MAX } else { 0 },
+            ),
             Step::Transaction(inner) => self.decide(inner),
         }
     }
 
     fn holds(&mut self, condition: &Condition) -> Result<bool, Refusal> {
         let mut keys = 0;
-        let scan = self.contents.visit_while(&condition.range, self.contents.revision(), |pair| {
-            keys += 1;
-            if keys <= self.keys_left && condition.holds_for(pair.map(|pair| &**pair)) {
-                Continue(())
-            } else {
-                Break(())
-            }
-        });
-        self.keys_left = self.keys_left.checked_sub(keys).ok_or(READ_LIMIT_EXCEEDED)?;
-        Ok(if keys == 0 { condition.holds_for(None) } else { scan.is_continue() })
+        let scan = self
+            .contents
+            .visit_while(&condition.range, self.contents.revision(), |pair| {
+                keys += 1;
+                if keys <= self.keys_left && condition.holds_for(pair.map(|pair| &**pair)) {
+                    Continue(())
+                } else {
+                    Break(())
+                }
+            });
+        self.keys_left = self
+            .keys_left
+            .checked_sub(keys)
+            .ok_or(READ_LIMIT_EXCEEDED)?;
+        Ok(if keys == 0 {
+            condition.holds_for(None)
+        } else {
+            scan.is_continue()
+        })
     }
 
     /// Charges a scan of `range` to the key budget, and the first `returned` pairs to the byte budget.
@@ -137,34 +158,59 @@ impl<'a> Planner<'a> {
                 returned_count += 1;
                 bytes += pair.bytes();
             }
-            if keys <= self.keys_left && bytes <= self.bytes_left { Continue(()) } else { Break(()) }
+            if keys <= self.keys_left && bytes <= self.bytes_left {
+                Continue(())
+            } else {
+                Break(())
+            }
         });
-        self.keys_left = self.keys_left.checked_sub(keys).ok_or(READ_LIMIT_EXCEEDED)?;
-        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(READ_LIMIT_EXCEEDED)?;
+        self.keys_left = self
+            .keys_left
+            .checked_sub(keys)
+            .ok_or(READ_LIMIT_EXCEEDED)?;
+        self.bytes_left = self
+            .bytes_left
+            .checked_sub(bytes)
+            .ok_or(READ_LIMIT_EXCEEDED)?;
         Ok(())
     }
 
     /// Returns the number of bytes that the transaction itself has put into `range`.
     fn puts_within(&self, range: &KeyRange) -> u64 {
-        let puts = if range.is_empty() { None } else { Some(self.puts.range::<[u8], _>(range.bounds())) };
+        let puts = if range.is_empty() {
+            None
+        } else {
+            Some(self.puts.range::<[u8], _>(range.bounds()))
+        };
         puts.into_iter().flatten().map(|(_, bytes)| bytes).sum()
     }
 
     fn check_put(&mut self, put: &'a Put) -> Result<(), Refusal> {
         let keeps_value_or_lease = put.value.is_none() || put.lease == PutLease::Keep;
-        let before =
-            if keeps_value_or_lease || put.returns_previous { self.contents.get(&put.key) } else { None };
+        let before = if keeps_value_or_lease || put.returns_previous {
+            self.contents.get(&put.key)
+        } else {
+            None
+        };
         if keeps_value_or_lease && before.is_none() {
             return Err(Refusal::NoKey);
         }
         if put.returns_previous {
             let bytes = before.map_or(0, |before| before.bytes());
-            self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(READ_LIMIT_EXCEEDED)?;
+            self.bytes_left = self
+                .bytes_left
+                .checked_sub(bytes)
+                .ok_or(READ_LIMIT_EXCEEDED)?;
         }
-        let bytes = put.value.as_ref().map_or(0, |value| value.len() + put.key.len());
+        let bytes = put
+            .value
+            .as_ref()
+            .map_or(0, |value| value.len() + put.key.len());
         self.puts.insert(&put.key, bytes as u64);
         match put.lease {
-            PutLease::Some(lease) if self.leases.get(lease).is_none() => Err(Refusal::NoLease(lease)),
+            PutLease::Some(lease) if self.leases.get(lease).is_none() => {
+                Err(Refusal::NoLease(lease))
+            }
             _ => Ok(()),
         }
     }

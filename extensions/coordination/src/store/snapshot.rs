@@ -44,14 +44,21 @@ pub struct StoreSnapshot(pub(crate) Store);
 
 impl Snapshot for StoreSnapshot {
     fn write_to(self, out: &mut dyn Write) -> io::Result<()> {
-        let Store { contents, leases, .. } = &self.0;
+        let Store {
+            contents, leases, ..
+        } = &self.0;
         let out = &mut BufWriter::new(out);
         let first = contents.changes_from(contents.compacted()).next();
         let is_imported = first.is_some_and(|(_, events)| !events.iter().all(is_consistent));
         out.write_all(if is_imported { MAGIC_IMPORTED } else { MAGIC })?;
         write_numbers(
             out,
-            [contents.revision().0, contents.compacted().0, leases.source.encode(), leases.clock_ms],
+            [
+                contents.revision().0,
+                contents.compacted().0,
+                leases.source.encode(),
+                leases.clock_ms,
+            ],
         )?;
         for (id, lease) in leases.iter() {
             out.write_all(&[MORE])?;
@@ -91,12 +98,17 @@ impl Snapshot for StoreSnapshot {
 }
 
 fn write_numbers<const N: usize>(out: &mut impl Write, numbers: [u64; N]) -> io::Result<()> {
-    numbers.iter().try_for_each(|number| out.write_all(&number.to_le_bytes()))
+    numbers
+        .iter()
+        .try_for_each(|number| out.write_all(&number.to_le_bytes()))
 }
 
 fn write_pair(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
     out.write_all(&[MORE])?;
-    write_numbers(out, [pair.create_revision.0, pair.mod_revision.0, pair.version])?;
+    write_numbers(
+        out,
+        [pair.create_revision.0, pair.mod_revision.0, pair.version],
+    )?;
     write_content(out, pair)
 }
 
@@ -112,10 +124,14 @@ fn write_content(out: &mut impl Write, pair: &KeyValue) -> io::Result<()> {
 pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Failure> {
     let from = &mut BufReader::new(from);
     if ![*MAGIC, *MAGIC_IMPORTED].contains(&read_array(from)?) {
-        return Err(Failure("the snapshot does not belong to a coordination store".into()));
+        return Err(Failure(
+            "the snapshot does not belong to a coordination store".into(),
+        ));
     }
     let mut store = Store::default();
-    let Store { contents, leases, .. } = &mut store;
+    let Store {
+        contents, leases, ..
+    } = &mut store;
     let [revision, compacted, time, clock_ms] = read_numbers(from)?;
     let (revision, compacted) = (Revision(revision), Revision(compacted));
     leases.source = TimeSource::decode(time);
@@ -147,26 +163,42 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
             if kind == END {
                 break;
             }
-            let [create, version] = if kind == PUT_VERBATIM { read_numbers(from)? } else { [0; 2] };
+            let [create, version] = if kind == PUT_VERBATIM {
+                read_numbers(from)?
+            } else {
+                [0; 2]
+            };
             let (create_revision, mod_revision) = (Revision(create), Revision(at));
             let (lease, key, value) = read_content(from)?;
             events.push(match kind {
                 DELETE => contents.delete_verbatim(key),
                 PUT_VERBATIM => {
-                    let pair = KeyValue { key, value, create_revision, mod_revision, version, lease };
+                    let pair = KeyValue {
+                        key,
+                        value,
+                        create_revision,
+                        mod_revision,
+                        version,
+                        lease,
+                    };
                     contents.put_verbatim(pair)
                 }
                 _ => contents.put(&key, |_| (value, lease)),
             });
         }
         if mutated("store/snapshot-without-previous") {
-            events.iter_mut().filter(|event| !event.is_delete).for_each(|event| event.before = None);
+            events
+                .iter_mut()
+                .filter(|event| !event.is_delete)
+                .for_each(|event| event.before = None);
         }
         contents.commit(events);
     }
     contents.set_revisions(revision, compacted);
     if !mutated("store/snapshot-detaches-keys") {
-        contents.visit(&KeyRange::all(), revision, |pair| leases.move_key(&pair.key, None, pair.lease));
+        contents.visit(&KeyRange::all(), revision, |pair| {
+            leases.move_key(&pair.key, None, pair.lease)
+        });
     }
     if !from.fill_buf()?.is_empty() {
         return Err(Failure("bytes are left over behind the snapshot".into()));
@@ -188,9 +220,16 @@ fn read_numbers<const N: usize>(from: &mut impl Read) -> io::Result<[u64; N]> {
 
 fn read_content(from: &mut impl Read) -> io::Result<(Option<LeaseId>, Bytes, Bytes)> {
     let [lease] = read_numbers(from)?;
-    let (key_len, value_len) = (u32::from_le_bytes(read_array(from)?), u32::from_le_bytes(read_array(from)?));
+    let (key_len, value_len) = (
+        u32::from_le_bytes(read_array(from)?),
+        u32::from_le_bytes(read_array(from)?),
+    );
     let lease = Some(LeaseId(lease.cast_signed())).filter(|lease| lease.0 != 0);
-    Ok((lease, read_bytes(from, key_len)?, read_bytes(from, value_len)?))
+    Ok((
+        lease,
+        read_bytes(from, key_len)?,
+        read_bytes(from, value_len)?,
+    ))
 }
 
 fn read_array<const N: usize>(from: &mut impl Read) -> io::Result<[u8; N]> {

@@ -9,7 +9,9 @@ use crate::mutation::mutated;
 use crate::store::leases::Leases;
 use crate::store::plan::Plan;
 use crate::transaction::steps::{Branches, Step, steps};
-use crate::transaction::{Operation, OperationAnswer, Put, PutLease, Transaction, TransactionAnswer};
+use crate::transaction::{
+    Operation, OperationAnswer, Put, PutLease, Transaction, TransactionAnswer,
+};
 
 /// Write access to the keys and leases, with the events of the revision in progress.
 pub(crate) struct WriteTxn<'a> {
@@ -20,7 +22,11 @@ pub(crate) struct WriteTxn<'a> {
 
 impl<'a> WriteTxn<'a> {
     pub(crate) fn new(contents: &'a mut Contents, leases: &'a mut Leases) -> Self {
-        Self { contents, leases, events: Vec::new() }
+        Self {
+            contents,
+            leases,
+            events: Vec::new(),
+        }
     }
 
     /// Records the collected events as the next revision.
@@ -29,25 +35,51 @@ impl<'a> WriteTxn<'a> {
     }
 
     /// Executes and commits `transaction`, taking the branches that `plan` has chosen.
-    pub(crate) fn transact(mut self, transaction: &Transaction, mut plan: Plan) -> TransactionAnswer {
+    pub(crate) fn transact(
+        mut self,
+        transaction: &Transaction,
+        mut plan: Plan,
+    ) -> TransactionAnswer {
         let succeeded = plan.next_outcome();
-        let Transaction { success, failure, .. } = transaction;
+        let Transaction {
+            success, failure, ..
+        } = transaction;
         let mut answers = Vec::new();
-        self.execute(if succeeded { success } else { failure }, &mut plan, &mut answers);
+        self.execute(
+            if succeeded { success } else { failure },
+            &mut plan,
+            &mut answers,
+        );
         let mut revision = self.revision();
         if mutated("store/revision-before-the-change") {
             revision = self.contents.revision();
         }
         self.commit();
-        TransactionAnswer { revision, succeeded, answers }
+        TransactionAnswer {
+            revision,
+            succeeded,
+            answers,
+        }
     }
 
-    fn execute(&mut self, operations: &[Operation], plan: &mut Plan, answers: &mut Vec<OperationAnswer>) {
+    fn execute(
+        &mut self,
+        operations: &[Operation],
+        plan: &mut Plan,
+        answers: &mut Vec<OperationAnswer>,
+    ) {
         for step in steps(operations) {
             let response = match step {
                 Step::Range(query) => {
-                    let contents = if query.revision.is_some() { plan.before() } else { None };
-                    let mut response = contents.unwrap_or(self.contents).range(query).unwrap_or_default();
+                    let contents = if query.revision.is_some() {
+                        plan.before()
+                    } else {
+                        None
+                    };
+                    let mut response = contents
+                        .unwrap_or(self.contents)
+                        .range(query)
+                        .unwrap_or_default();
                     response.revision = self.revision();
                     OperationAnswer::Range(response)
                 }
@@ -56,15 +88,30 @@ impl<'a> WriteTxn<'a> {
                     let count = self.delete(&delete.range);
                     let deleted = self.events[self.events.len() - count..].iter();
                     let previous = deleted.filter_map(|event| event.before.as_deref().cloned());
-                    let previous = if delete.returns_previous { previous.collect() } else { Vec::new() };
-                    OperationAnswer::Delete { count: count as u64, previous }
+                    let previous = if delete.returns_previous {
+                        previous.collect()
+                    } else {
+                        Vec::new()
+                    };
+                    OperationAnswer::Delete {
+                        count: count as u64,
+                        previous,
+                    }
                 }
-                Step::Transaction(Branches { success, failure, .. }) => {
+                Step::Transaction(Branches {
+                    success, failure, ..
+                }) => {
                     let (succeeded, at) = (plan.next_outcome(), answers.len());
-                    answers.push(OperationAnswer::Transaction { succeeded, answers: 0 });
+                    answers.push(OperationAnswer::Transaction {
+                        succeeded,
+                        answers: 0,
+                    });
                     self.execute(if succeeded { success } else { failure }, plan, answers);
                     let nested_count = u32::try_from(answers.len() - at - 1).unwrap_or(u32::MAX);
-                    answers[at] = OperationAnswer::Transaction { succeeded, answers: nested_count };
+                    answers[at] = OperationAnswer::Transaction {
+                        succeeded,
+                        answers: nested_count,
+                    };
                     continue;
                 }
             };
@@ -75,7 +122,11 @@ impl<'a> WriteTxn<'a> {
     /// Returns the store's revision, including the uncommitted changes.
     fn revision(&self) -> crate::Revision {
         let revision = self.contents.revision();
-        if self.events.is_empty() { revision } else { revision.next() }
+        if self.events.is_empty() {
+            revision
+        } else {
+            revision.next()
+        }
     }
 
     fn put(&mut self, put: &Put) -> Option<KeyValue> {
@@ -89,7 +140,11 @@ impl<'a> WriteTxn<'a> {
             (value.cloned().unwrap_or_default(), lease)
         });
         let before = event.before.as_deref();
-        self.leases.move_key(&event.now.key, before.and_then(|before| before.lease), event.now.lease);
+        self.leases.move_key(
+            &event.now.key,
+            before.and_then(|before| before.lease),
+            event.now.lease,
+        );
         let previous = before.filter(|_| put.returns_previous).cloned();
         self.events.push(event);
         previous
@@ -99,7 +154,9 @@ impl<'a> WriteTxn<'a> {
     fn delete(&mut self, range: &KeyRange) -> usize {
         let mut keys = Vec::new();
         self.contents
-            .visit(range, self.contents.revision(), |pair| keys.push((pair.key.clone(), pair.lease)));
+            .visit(range, self.contents.revision(), |pair| {
+                keys.push((pair.key.clone(), pair.lease))
+            });
         for (key, lease) in &keys {
             self.leases.move_key(key, *lease, None);
             self.events.extend(self.contents.delete(key));

@@ -48,8 +48,11 @@ fn find_detecting_seed<E: Engine>(
     mutation::ON.set(Some(bug));
     let caught = seeds.find(|seed| {
         // The simulator's own checkers are slow and do not cover the store. The "answers" checker runs only at the end.
-        let mut run = run_of(*seed).watched_by("answers").serving(Service::new(*seed, Some(property)));
-        run.go_with::<E>(|_| options::<E>()).is_err_and(|failed| failed.0.property == property)
+        let mut run = run_of(*seed)
+            .watched_by("answers")
+            .serving(Service::new(*seed, Some(property)));
+        run.go_with::<E>(|_| options::<E>())
+            .is_err_and(|failed| failed.0.property == property)
     });
     mutation::ON.set(None);
     caught
@@ -71,25 +74,40 @@ fn each_property_alone_detects_its_seeded_bugs() {
             _ => find_detecting_seed::<Raft>(property, bug, 0..SEEDS_MAX),
         };
         println!("{bug}: seed {caught:?}");
-        assert!(caught.is_some(), "{description} ({bug}), and \"{property}\" holds");
+        assert!(
+            caught.is_some(),
+            "{description} ({bug}), and \"{property}\" holds"
+        );
     }
 }
 
 #[test]
 fn bug_table_covers_all_properties_and_seeded_bugs() {
-    assert_eq!(BUGS.iter().map(|row| row.0).collect::<BTreeSet<_>>(), properties::ALL.into());
+    assert_eq!(
+        BUGS.iter().map(|row| row.0).collect::<BTreeSet<_>>(),
+        properties::ALL.into()
+    );
     let mut in_code = BTreeSet::new();
-    collect_bug_names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
+    collect_bug_names(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
+        &mut in_code,
+    );
     assert_eq!(in_code, BUGS.iter().map(|row| row.1.to_owned()).collect());
 }
 
 fn collect_bug_names(directory: &Path, names: &mut BTreeSet<String>) {
-    for path in fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()) {
+    for path in fs::read_dir(directory)
+        .unwrap()
+        .map(|file| file.unwrap().path())
+    {
         if path.is_dir() {
             collect_bug_names(&path, names);
         } else {
             let text = fs::read_to_string(&path).unwrap();
-            let found = text.split("mutated(\"").skip(1).filter_map(|rest| rest.split_once('"'));
+            let found = text
+                .split("mutated(\"")
+                .skip(1)
+                .filter_map(|rest| rest.split_once('"'));
             names.extend(found.map(|(name, _)| name.to_owned()));
         }
     }

@@ -40,14 +40,26 @@ impl Holders {
     }
 
     /// Advances all holders to `now`, and returns the commands that they send.
-    pub(super) fn poll(&mut self, now: Time, rng: &mut Random, findings: &mut Findings) -> Vec<Command> {
+    pub(super) fn poll(
+        &mut self,
+        now: Time,
+        rng: &mut Random,
+        findings: &mut Findings,
+    ) -> Vec<Command> {
         let mut commands = Vec::new();
         if self.holders.len() < HOLDERS_MAX && rng.one_in(25) {
-            commands.push(Command::Grant { lease: None, ttl_seconds: rng.between(2, 6) });
+            commands.push(Command::Grant {
+                lease: None,
+                ttl_seconds: rng.between(2, 6),
+            });
         }
         self.holders.retain(|lease, holder| {
-            for (_, sent_at, is_alive) in holder.responses.extract_if(.., |(arrives, ..)| *arrives <= now) {
-                holder.until = renewed_deadline(holder.until, sent_at, is_alive.then_some(holder.ttl), now);
+            for (_, sent_at, is_alive) in holder
+                .responses
+                .extract_if(.., |(arrives, ..)| *arrives <= now)
+            {
+                holder.until =
+                    renewed_deadline(holder.until, sent_at, is_alive.then_some(holder.ttl), now);
             }
             if now >= holder.until {
                 findings.count_if(now < holder.ends_at, "leases lost by living holders");
@@ -78,16 +90,36 @@ impl Holders {
         rng: &mut Random,
     ) {
         match (command, response) {
-            (Command::Grant { lease: None, .. }, Ok(Done::Granted { lease, ttl_seconds, .. })) => {
+            (
+                Command::Grant { lease: None, .. },
+                Ok(Done::Granted {
+                    lease, ttl_seconds, ..
+                }),
+            ) => {
                 let ttl = Duration::from_secs(*ttl_seconds);
                 let ends_at = now + Duration::from_millis(rng.below(6_000));
                 let (until, renews_at) = (sent_at + ttl, now + ttl / RENEWALS_PER_TTL);
-                self.holders.insert(*lease, Holder { ttl, until, renews_at, ends_at, responses: Vec::new() });
+                self.holders.insert(
+                    *lease,
+                    Holder {
+                        ttl,
+                        until,
+                        renews_at,
+                        ends_at,
+                        responses: Vec::new(),
+                    },
+                );
             }
             (Command::Renew(leases), Ok(Done::Renewed { ttls_seconds, .. })) => {
-                let Some(holder) = self.holders.get_mut(&leases[0]) else { return };
+                let Some(holder) = self.holders.get_mut(&leases[0]) else {
+                    return;
+                };
                 let late_ms = if rng.one_in(2) { rng.below(3_000) } else { 0 };
-                holder.responses.push((now + Duration::from_millis(late_ms), sent_at, ttls_seconds[0] > 0));
+                holder.responses.push((
+                    now + Duration::from_millis(late_ms),
+                    sent_at,
+                    ttls_seconds[0] > 0,
+                ));
             }
             _ => {}
         }
@@ -106,10 +138,19 @@ impl Holders {
             *promised = (sent_at + Duration::from_secs(ttl_seconds)).max(*promised);
         };
         match (command, response) {
-            (_, Ok(Done::Granted { lease, ttl_seconds, .. })) => promise(*lease, *ttl_seconds),
+            (
+                _,
+                Ok(Done::Granted {
+                    lease, ttl_seconds, ..
+                }),
+            ) => promise(*lease, *ttl_seconds),
             (Command::Renew(leases), Ok(Done::Renewed { ttls_seconds, .. })) => {
                 for (lease, ttl_seconds) in leases.iter().zip(ttls_seconds) {
-                    findings.count(if *ttl_seconds > 0 { "leases renewed" } else { "renewals too late" });
+                    findings.count(if *ttl_seconds > 0 {
+                        "leases renewed"
+                    } else {
+                        "renewals too late"
+                    });
                     promise(*lease, *ttl_seconds);
                 }
             }
@@ -125,9 +166,16 @@ impl Holders {
     pub(super) fn check_expiry(&mut self, lease: LeaseId, now: Time, findings: &mut Findings) {
         findings.count("leases expired");
         let early = self.promised.remove(&lease).unwrap_or_default().since(now);
-        findings.require(NOT_EARLY, early.is_zero(), || format!("lease {lease} ends {early:?} too early"));
-        let left = self.holders.get(&lease).map(|holder| holder.until.since(now)).unwrap_or_default();
-        findings
-            .require(LOST_FIRST, left.is_zero(), || format!("lease {lease} is relied on for {left:?} more"));
+        findings.require(NOT_EARLY, early.is_zero(), || {
+            format!("lease {lease} ends {early:?} too early")
+        });
+        let left = self
+            .holders
+            .get(&lease)
+            .map(|holder| holder.until.since(now))
+            .unwrap_or_default();
+        findings.require(LOST_FIRST, left.is_zero(), || {
+            format!("lease {lease} is relied on for {left:?} more")
+        });
     }
 }

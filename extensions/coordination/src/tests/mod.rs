@@ -60,11 +60,24 @@ const EVENTS_WITH_LEADERS: &[&str] = &[
 
 /// Returns the fault plan of `seed`. 3 of 4 seeds raise the rate of faults that are otherwise rare in short runs.
 fn plan(seed: u64) -> Plan {
-    let plan = Plan { seed, steps: STEPS, nodes: None, faults: None };
-    let drawn = Faults { session_clients: 0, ..plan.faults() };
+    let plan = Plan {
+        seed,
+        steps: STEPS,
+        nodes: None,
+        faults: None,
+    };
+    let drawn = Faults {
+        session_clients: 0,
+        ..plan.faults()
+    };
     let faults = match seed % 4 {
         0 => drawn,
-        1 => Faults { disk_damage_every_ms: 4_000, disk_wipe_every_ms: 4_000, change_every_ms: 0, ..drawn },
+        1 => Faults {
+            disk_damage_every_ms: 4_000,
+            disk_wipe_every_ms: 4_000,
+            change_every_ms: 0,
+            ..drawn
+        },
         // Running members fall behind, so that snapshots are installed under open watches.
         2 => Faults {
             partition_every_ms: 4_000,
@@ -84,13 +97,21 @@ fn plan(seed: u64) -> Plan {
             ..drawn
         },
     };
-    Plan { faults: Some(faults), nodes: (seed % 4 == 2).then_some(3), ..plan }
+    Plan {
+        faults: Some(faults),
+        nodes: (seed % 4 == 2).then_some(3),
+        ..plan
+    }
 }
 
 /// Returns the run of `seed`. Odd seeds use the real file log, on disks that can fail.
 fn run_of(seed: u64) -> Run {
     let run = Run::of(plan(seed));
-    if seed % 2 == 1 { run.on(|_, seed| files::Files::new(seed)) } else { run }
+    if seed % 2 == 1 {
+        run.on(|_, seed| files::Files::new(seed))
+    } else {
+        run
+    }
 }
 
 fn options<E: Engine>() -> E::Options {
@@ -118,8 +139,14 @@ fn run_until_covered<E: Engine>() {
         return seeds.for_each(|seed| drop(simulate::<E>(seed)));
     }
     let mut counts = BTreeMap::<_, u64>::new();
-    let mut absent: Vec<_> =
-        EVENTS.iter().chain(EVENTS_WITH_LEADERS.iter().filter(|_| E::CAPABILITIES.leader)).collect();
+    let mut absent: Vec<_> = EVENTS
+        .iter()
+        .chain(
+            EVENTS_WITH_LEADERS
+                .iter()
+                .filter(|_| E::CAPABILITIES.leader),
+        )
+        .collect();
     for seed in 0..SEEDS_MAX {
         for (what, count) in simulate::<E>(seed).counts {
             *counts.entry(what).or_default() += count;

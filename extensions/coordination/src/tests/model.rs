@@ -9,8 +9,8 @@ use bytes::Bytes;
 use crate::transaction::PutLease;
 use crate::transaction::steps::{Branches, Step, steps};
 use crate::{
-    Condition, Event, KeyRange, KeyValue, LeaseId, OperationAnswer, Put, RangeAnswer, RangeQuery, Refusal,
-    Revision, Transaction, TransactionAnswer,
+    Condition, Event, KeyRange, KeyValue, LeaseId, OperationAnswer, Put, RangeAnswer, RangeQuery,
+    Refusal, Revision, Transaction, TransactionAnswer,
 };
 
 pub(crate) type Keys = BTreeMap<Bytes, KeyValue>;
@@ -47,11 +47,24 @@ struct PendingRevision {
 
 impl PendingRevision {
     fn delete(&mut self, should_delete: impl Fn(&KeyValue) -> bool) -> Vec<KeyValue> {
-        let deleted: Vec<_> = self.keys.values().filter(|pair| should_delete(pair)).cloned().collect();
+        let deleted: Vec<_> = self
+            .keys
+            .values()
+            .filter(|pair| should_delete(pair))
+            .cloned()
+            .collect();
         for pair in &deleted {
             self.keys.remove(&pair.key);
-            let now = KeyValue { key: pair.key.clone(), mod_revision: self.revision, ..KeyValue::default() };
-            self.events.push(Event { now: now.into(), before: Some(pair.clone().into()), is_delete: true });
+            let now = KeyValue {
+                key: pair.key.clone(),
+                mod_revision: self.revision,
+                ..KeyValue::default()
+            };
+            self.events.push(Event {
+                now: now.into(),
+                before: Some(pair.clone().into()),
+                is_delete: true,
+            });
         }
         deleted
     }
@@ -60,12 +73,20 @@ impl PendingRevision {
 fn range(keys: &Keys, query: &RangeQuery, revision: Revision) -> RangeAnswer {
     let within = keys.values().filter(|pair| query.range.contains(&pair.key));
     let count = within.clone().count() as u64;
-    let mut pairs: Vec<_> = within.filter(|pair| query.includes(pair)).cloned().collect();
+    let mut pairs: Vec<_> = within
+        .filter(|pair| query.includes(pair))
+        .cloned()
+        .collect();
     pairs.sort_by(|one, other| query.compare(one, other));
     let limit = query.limit.map_or(usize::MAX, |limit| limit as usize);
     let has_more = pairs.len() > limit;
     pairs.truncate(limit);
-    RangeAnswer { revision, pairs, has_more, count }
+    RangeAnswer {
+        revision,
+        pairs,
+        has_more,
+        count,
+    }
 }
 
 /// Reads.
@@ -94,14 +115,23 @@ impl Model {
 
     /// Returns the events in `range` with revisions in `first..=last`.
     pub(crate) fn changes(&self, range: &KeyRange, first: Revision, last: Revision) -> Vec<Event> {
-        let since = &self.events[self.events.partition_point(|event| event.now.mod_revision < first)..];
-        let within = since.iter().take_while(|event| event.now.mod_revision <= last);
-        within.filter(|event| range.contains(&event.now.key)).cloned().collect()
+        let since = &self.events[self
+            .events
+            .partition_point(|event| event.now.mod_revision < first)..];
+        let within = since
+            .iter()
+            .take_while(|event| event.now.mod_revision <= last);
+        within
+            .filter(|event| range.contains(&event.now.key))
+            .cloned()
+            .collect()
     }
 
     fn holds(&self, condition: &Condition) -> bool {
         let pairs = self.keys_at(self.revision()).values();
-        let mut within = pairs.filter(|pair| condition.range.contains(&pair.key)).peekable();
+        let mut within = pairs
+            .filter(|pair| condition.range.contains(&pair.key))
+            .peekable();
         match within.peek() {
             Some(_) => within.all(|pair| condition.holds_for(Some(pair))),
             None => condition.holds_for(None),
@@ -111,21 +141,35 @@ impl Model {
 
 /// Writes.
 impl Model {
-    pub(crate) fn transact(&mut self, transaction: &Transaction) -> Result<TransactionAnswer, Refusal> {
+    pub(crate) fn transact(
+        &mut self,
+        transaction: &Transaction,
+    ) -> Result<TransactionAnswer, Refusal> {
         transaction.check()?;
         let (mut pending, mut answers) = (self.pending(), Vec::new());
         let succeeded = self.execute(Branches::of(transaction), &mut pending, &mut answers)?;
         self.commit(pending);
-        Ok(TransactionAnswer { revision: self.revision(), succeeded, answers })
+        Ok(TransactionAnswer {
+            revision: self.revision(),
+            succeeded,
+            answers,
+        })
     }
 
     /// Compacts at `asked`. `newest` is the latest revision that the client can know.
-    pub(crate) fn compact(&mut self, asked: Revision, newest: Revision) -> Result<Revision, Refusal> {
+    pub(crate) fn compact(
+        &mut self,
+        asked: Revision,
+        newest: Revision,
+    ) -> Result<Revision, Refusal> {
         if asked > newest {
             return Err(Refusal::Future { asked, newest });
         }
         if asked <= self.compacted {
-            return Err(Refusal::Compacted { asked, compacted: self.compacted });
+            return Err(Refusal::Compacted {
+                asked,
+                compacted: self.compacted,
+            });
         }
         self.compacted = asked;
         Ok(self.revision())
@@ -161,15 +205,27 @@ impl Model {
         pending: &mut PendingRevision,
         answers: &mut Vec<OperationAnswer>,
     ) -> Result<bool, Refusal> {
-        let succeeded = transaction.conditions.iter().all(|condition| self.holds(condition));
-        for step in steps(if succeeded { transaction.success } else { transaction.failure }) {
+        let succeeded = transaction
+            .conditions
+            .iter()
+            .all(|condition| self.holds(condition));
+        for step in steps(if succeeded {
+            transaction.success
+        } else {
+            transaction.failure
+        }) {
             let response = match step {
                 Step::Range(query) => {
-                    let revision = if pending.events.is_empty() { self.revision() } else { pending.revision };
+                    let revision = if pending.events.is_empty() {
+                        self.revision()
+                    } else {
+                        pending.revision
+                    };
                     OperationAnswer::Range(match query.revision {
-                        Some(_) => {
-                            RangeAnswer { revision, ..self.read(query, self.compacted..=self.revision())? }
-                        }
+                        Some(_) => RangeAnswer {
+                            revision,
+                            ..self.read(query, self.compacted..=self.revision())?
+                        },
                         None => range(&pending.keys, query, revision),
                     })
                 }
@@ -179,15 +235,25 @@ impl Model {
                 Step::Delete(delete) => {
                     let deleted = pending.delete(|pair| delete.range.contains(&pair.key));
                     let count = deleted.len() as u64;
-                    let previous = if delete.returns_previous { deleted } else { Vec::new() };
+                    let previous = if delete.returns_previous {
+                        deleted
+                    } else {
+                        Vec::new()
+                    };
                     OperationAnswer::Delete { count, previous }
                 }
                 Step::Transaction(inner) => {
                     let at = answers.len();
-                    answers.push(OperationAnswer::Transaction { succeeded: true, answers: 0 });
+                    answers.push(OperationAnswer::Transaction {
+                        succeeded: true,
+                        answers: 0,
+                    });
                     let succeeded = self.execute(inner, pending, answers)?;
                     let nested_count = (answers.len() - at - 1) as u32;
-                    answers[at] = OperationAnswer::Transaction { succeeded, answers: nested_count };
+                    answers[at] = OperationAnswer::Transaction {
+                        succeeded,
+                        answers: nested_count,
+                    };
                     continue;
                 }
             };
@@ -198,7 +264,11 @@ impl Model {
 
     /// Executes `put`, and returns the previous key-value pair.
     fn put(&self, put: &Put, pending: &mut PendingRevision) -> Result<Option<KeyValue>, Refusal> {
-        let existing_pair = || self.keys_at(self.revision()).get(&put.key).ok_or(Refusal::NoKey);
+        let existing_pair = || {
+            self.keys_at(self.revision())
+                .get(&put.key)
+                .ok_or(Refusal::NoKey)
+        };
         let value = match &put.value {
             Some(value) => value.clone(),
             None => existing_pair()?.value.clone(),
@@ -213,13 +283,19 @@ impl Model {
         let now = KeyValue {
             key: put.key.clone(),
             value,
-            create_revision: old.as_ref().map_or(pending.revision, |old| old.create_revision),
+            create_revision: old
+                .as_ref()
+                .map_or(pending.revision, |old| old.create_revision),
             mod_revision: pending.revision,
             version: old.as_ref().map_or(0, |old| old.version) + 1,
             lease,
         };
         pending.keys.insert(put.key.clone(), now.clone());
-        pending.events.push(Event { now: now.into(), before: old.clone().map(Arc::new), is_delete: false });
+        pending.events.push(Event {
+            now: now.into(),
+            before: old.clone().map(Arc::new),
+            is_delete: false,
+        });
         Ok(old)
     }
 }

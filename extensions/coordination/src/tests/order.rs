@@ -48,11 +48,18 @@ impl Order {
     /// Returns the revisions that must be readable on `replica`.
     pub(super) fn revisions(&self, replica: &Replica) -> RangeInclusive<Revision> {
         let step = self.steps[..replica.applied].last();
-        step.map_or(Revision::ZERO..=Revision::FIRST, |step| step.compacted..=step.revision)
+        step.map_or(Revision::ZERO..=Revision::FIRST, |step| {
+            step.compacted..=step.revision
+        })
     }
 
     /// Applies to the model a command that `store` was the first to apply. Returns the leases that `store` expired during the command.
-    pub(super) fn extend(&mut self, command: &Command, response: &Answer, store: &Store) -> Vec<LeaseId> {
+    pub(super) fn extend(
+        &mut self,
+        command: &Command,
+        response: &Answer,
+        store: &Store,
+    ) -> Vec<LeaseId> {
         let newest = self.model.revision();
         let expired = self.expired(command, response, store);
         for lease in &expired {
@@ -63,21 +70,37 @@ impl Order {
             Command::Transaction(transaction) => model.transact(transaction).map(Done::Transaction),
             Command::Compact(revision) => model.compact(*revision, newest).map(Done::Revision),
             Command::Grant { lease, ttl_seconds } => {
-                let chosen = if let Ok(Done::Granted { lease, .. }) = response { *lease } else { LeaseId(0) };
+                let chosen = if let Ok(Done::Granted { lease, .. }) = response {
+                    *lease
+                } else {
+                    LeaseId(0)
+                };
                 grant(model, lease.unwrap_or(chosen), *ttl_seconds)
             }
             Command::Revoke(lease) => model.end_lease(*lease).map(Done::Revision),
             Command::Renew(leases) => {
-                let ttls = leases.iter().map(|lease| model.leases.get(lease).copied().unwrap_or_default());
-                Ok(Done::Renewed { revision: model.revision(), ttls_seconds: ttls.collect() })
+                let ttls = leases
+                    .iter()
+                    .map(|lease| model.leases.get(lease).copied().unwrap_or_default());
+                Ok(Done::Renewed {
+                    revision: model.revision(),
+                    ttls_seconds: ttls.collect(),
+                })
             }
             Command::Tick | Command::Elapsed { .. } | Command::Expire { .. } => {
                 Ok(Done::Revision(model.revision()))
             }
         };
         let leases = model.leases.keys().copied().collect();
-        let (compacted, revision, size_bytes) = (model.compacted, model.revision(), store.size_bytes());
-        self.steps.push(Step { response, compacted, revision, leases, size_bytes });
+        let (compacted, revision, size_bytes) =
+            (model.compacted, model.revision(), store.size_bytes());
+        self.steps.push(Step {
+            response,
+            compacted,
+            revision,
+            leases,
+            size_bytes,
+        });
         expired
     }
 
@@ -85,21 +108,43 @@ impl Order {
     fn expired(&self, command: &Command, response: &Answer, store: &Store) -> Vec<LeaseId> {
         let has_expired = |lease: &LeaseId| match command {
             Command::Revoke(revoked) if revoked == lease => response.is_err(),
-            Command::Grant { lease: Some(granted), .. } if granted == lease => response.is_ok(),
+            Command::Grant {
+                lease: Some(granted),
+                ..
+            } if granted == lease => response.is_ok(),
             _ => store.lease(*lease).is_none(),
         };
-        let mut expired: Vec<_> = self.model.leases.keys().copied().filter(has_expired).collect();
-        let (newest, keys) = (self.model.revision(), self.model.keys_at(self.model.revision()));
+        let mut expired: Vec<_> = self
+            .model
+            .leases
+            .keys()
+            .copied()
+            .filter(has_expired)
+            .collect();
+        let (newest, keys) = (
+            self.model.revision(),
+            self.model.keys_at(self.model.revision()),
+        );
         expired.sort_by_key(|lease| {
-            let mut events =
-                store.contents().changes_from(newest.next()).flat_map(|(_, events)| events.iter());
-            events.position(|event| keys.get(&event.now.key).is_some_and(|pair| pair.lease == Some(*lease)))
+            let mut events = store
+                .contents()
+                .changes_from(newest.next())
+                .flat_map(|(_, events)| events.iter());
+            events.position(|event| {
+                keys.get(&event.now.key)
+                    .is_some_and(|pair| pair.lease == Some(*lease))
+            })
         });
         expired
     }
 
     /// Compares the response to the last command of `replica` with the model.
-    pub(super) fn check_response(&self, replica: &Replica, response: &Answer, findings: &mut Findings) {
+    pub(super) fn check_response(
+        &self,
+        replica: &Replica,
+        response: &Answer,
+        findings: &mut Findings,
+    ) {
         let (node, expected) = (replica.node, &self.steps[replica.applied - 1].response);
         findings.require(RESPONSES, response == expected, || {
             format!("node {node}: {response:?}, not {expected:?}")
@@ -108,33 +153,59 @@ impl Order {
 
     /// Compares the keys and leases of `replica` with the model, after a command or a snapshot restore.
     pub(super) fn check_state(&self, replica: &Replica, findings: &mut Findings) {
-        let Some(step) = self.steps[..replica.applied].last() else { return };
+        let Some(step) = self.steps[..replica.applied].last() else {
+            return;
+        };
         let Replica { node, store, .. } = replica;
         let (all, revisions) = (RangeQuery::new(KeyRange::all()), self.revisions(replica));
         let actual = (store.contents().compacted(), store.contents().range(&all));
         let expected = (step.compacted, self.model.read(&all, revisions));
-        findings.require(STATES, actual == expected, || format!("node {node}: {actual:?}, not {expected:?}"));
+        findings.require(STATES, actual == expected, || {
+            format!("node {node}: {actual:?}, not {expected:?}")
+        });
         let (actual, expected) = (store.size_bytes(), step.size_bytes);
-        findings
-            .require(STATES, actual == expected, || format!("node {node}: {actual} bytes, not {expected}"));
+        findings.require(STATES, actual == expected, || {
+            format!("node {node}: {actual} bytes, not {expected}")
+        });
         let pairs = self.model.keys_at(step.revision).values();
-        let keys_of =
-            |lease| pairs.clone().filter(move |pair| pair.lease == Some(lease)).map(|pair| pair.key.clone());
-        let actual: Vec<_> = store.leases().map(|lease| (lease, store.lease(lease).unwrap().keys)).collect();
-        let expected: Vec<(_, Vec<_>)> =
-            step.leases.iter().map(|lease| (*lease, keys_of(*lease).collect())).collect();
-        findings.require(STATES, actual == expected, || format!("node {node}: {actual:?}, not {expected:?}"));
+        let keys_of = |lease| {
+            pairs
+                .clone()
+                .filter(move |pair| pair.lease == Some(lease))
+                .map(|pair| pair.key.clone())
+        };
+        let actual: Vec<_> = store
+            .leases()
+            .map(|lease| (lease, store.lease(lease).unwrap().keys))
+            .collect();
+        let expected: Vec<(_, Vec<_>)> = step
+            .leases
+            .iter()
+            .map(|lease| (*lease, keys_of(*lease).collect()))
+            .collect();
+        findings.require(STATES, actual == expected, || {
+            format!("node {node}: {actual:?}, not {expected:?}")
+        });
     }
 
     /// Executes `query` on `replica`, and compares the result with the model.
-    pub(super) fn check_read(&self, replica: &Replica, query: &RangeQuery, findings: &mut Findings) {
+    pub(super) fn check_read(
+        &self,
+        replica: &Replica,
+        query: &RangeQuery,
+        findings: &mut Findings,
+    ) {
         let (node, read) = (replica.node, replica.store.contents().range(query));
         let expected = self.model.read(query, self.revisions(replica));
         findings.require(READS, read == expected, || {
             format!("node {node}, {query:?}: {read:?}, not {expected:?}")
         });
         findings.count(match expected {
-            Ok(response) if query.revision.is_some_and(|asked| asked < response.revision) => {
+            Ok(response)
+                if query
+                    .revision
+                    .is_some_and(|asked| asked < response.revision) =>
+            {
                 "reads of the past"
             }
             Ok(_) => "reads of the present",
@@ -150,5 +221,9 @@ fn grant(model: &mut Model, lease: LeaseId, ttl_seconds: u64) -> Answer {
     }
     let ttl_seconds = ttl_seconds.max(TTL_SECONDS_MIN);
     model.leases.insert(lease, ttl_seconds);
-    Ok(Done::Granted { revision: model.revision(), lease, ttl_seconds })
+    Ok(Done::Granted {
+        revision: model.revision(),
+        lease,
+        ttl_seconds,
+    })
 }

@@ -25,7 +25,8 @@ pub(super) const COMPACTED: Property = "a watch is rejected only for revisions t
 pub(super) const WOKEN: Property = "a watcher is woken for its changes";
 
 pub(super) const NOT_EARLY: Property = "no lease expires early";
-pub(super) const LOST_FIRST: Property = "a holder considers its lease lost before the lease expires";
+pub(super) const LOST_FIRST: Property =
+    "a holder considers its lease lost before the lease expires";
 pub(super) const ENDS: Property = "a lease that nobody renews expires once faults stop";
 
 #[rustfmt::skip] // by subject
@@ -49,9 +50,17 @@ impl Findings {
         self.only.is_none_or(|only| only == property)
     }
 
-    pub(super) fn require(&mut self, property: Property, holds: bool, what: impl FnOnce() -> String) {
+    pub(super) fn require(
+        &mut self,
+        property: Property,
+        holds: bool,
+        what: impl FnOnce() -> String,
+    ) {
         if !holds && self.checks(property) {
-            self.violation.get_or_insert_with(|| Violation { property, what: what() });
+            self.violation.get_or_insert_with(|| Violation {
+                property,
+                what: what(),
+            });
         }
     }
 

@@ -2,7 +2,9 @@
 
 use testkit::Random;
 
-use crate::{Command, Condition, Delete, KeyRange, LeaseId, Put, RangeQuery, Revision, Transaction};
+use crate::{
+    Command, Condition, Delete, KeyRange, LeaseId, Put, RangeQuery, Revision, Transaction,
+};
 
 const KEYS: [&str; 7] = ["a", "a/1", "a/2", "b", "b/1", "c", "d"];
 /// Highest ID of the shared leases, which have no holder. Any client grants, renews and revokes them.
@@ -55,13 +57,18 @@ fn transaction(rng: &mut Random, known: Revision, held_leases: &[LeaseId]) -> Tr
     let new = Transaction::new();
     match rng.below(10) {
         0 => new.then(Delete::new(range(rng)).return_previous()),
-        1 | 2 => new.then(put(rng, held_leases)).then(put(rng, held_leases)).then(query(rng, known)),
+        1 | 2 => new
+            .then(put(rng, held_leases))
+            .then(put(rng, held_leases))
+            .then(query(rng, known)),
         3 => new
             .when(Condition::unchanged_since(key(rng), revision(rng, known)))
             .then(put(rng, held_leases))
             .otherwise(query(rng, known)),
         4 => {
-            let inner = Transaction::new().when(Condition::missing(key(rng))).then(put(rng, held_leases));
+            let inner = Transaction::new()
+                .when(Condition::missing(key(rng)))
+                .then(put(rng, held_leases));
             new.then_transaction(inner).then(Delete::new(key(rng)))
         }
         _ => new.then(put(rng, held_leases)),
@@ -70,7 +77,10 @@ fn transaction(rng: &mut Random, known: Revision, held_leases: &[LeaseId]) -> Tr
 
 pub(super) fn command(rng: &mut Random, known: Revision, held_leases: &[LeaseId]) -> Command {
     match rng.below(36) {
-        0..3 => Command::Grant { lease: Some(shared_lease(rng)), ttl_seconds: rng.below(4) },
+        0..3 => Command::Grant {
+            lease: Some(shared_lease(rng)),
+            ttl_seconds: rng.below(4),
+        },
         3 => Command::Revoke(shared_lease(rng)),
         4 => Command::Renew(vec![shared_lease(rng), shared_lease(rng)]),
         _ => Command::Transaction(transaction(rng, known, held_leases)),

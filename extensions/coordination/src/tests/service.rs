@@ -82,7 +82,10 @@ impl Service {
             order: Order::default(),
             holders: Holders::default(),
             watchers: Vec::new(),
-            findings: Findings { only, ..Findings::default() },
+            findings: Findings {
+                only,
+                ..Findings::default()
+            },
         }
     }
 
@@ -95,8 +98,15 @@ impl Service {
             }
             Kind::Read(_, level) => turn.read(node, *level),
         };
-        self.calls
-            .insert(request, Call { node, sent_at: turn.now, known_revision: self.known_revision, kind });
+        self.calls.insert(
+            request,
+            Call {
+                node,
+                sent_at: turn.now,
+                known_revision: self.known_revision,
+                kind,
+            },
+        );
         request
     }
 
@@ -104,18 +114,32 @@ impl Service {
     fn send_random_requests(&mut self, turn: &mut Turn<'_>) {
         let rng = &mut self.rng;
         let commands = self.holders.poll(turn.now, rng, &mut self.findings);
-        let mut kinds: Vec<_> = commands.into_iter().map(|command| Kind::Command(command, None)).collect();
+        let mut kinds: Vec<_> = commands
+            .into_iter()
+            .map(|command| Kind::Command(command, None))
+            .collect();
         if rng.one_in(150) {
             self.idle_until = turn.now + Duration::from_millis(rng.below(4_000));
         }
-        for _ in 0..if turn.now < self.idle_until { 0 } else { rng.below(3) } {
+        for _ in 0..if turn.now < self.idle_until {
+            0
+        } else {
+            rng.below(3)
+        } {
             kinds.push(match rng.below(8) {
-                0 | 1 => Kind::Read(requests::query(rng, self.known_revision), ReadLevel::Linearizable),
+                0 | 1 => Kind::Read(
+                    requests::query(rng, self.known_revision),
+                    ReadLevel::Linearizable,
+                ),
                 2 => Kind::Read(requests::query(rng, self.known_revision), LOCAL_READ),
-                _ if rng.one_in(self.compact_one_in) => {
-                    Kind::Command(Command::Compact(requests::revision(rng, self.known_revision)), None)
-                }
-                _ => Kind::Command(requests::command(rng, self.known_revision, &self.holders.leases()), None),
+                _ if rng.one_in(self.compact_one_in) => Kind::Command(
+                    Command::Compact(requests::revision(rng, self.known_revision)),
+                    None,
+                ),
+                _ => Kind::Command(
+                    requests::command(rng, self.known_revision, &self.holders.leases()),
+                    None,
+                ),
             });
         }
         for kind in kinds {
@@ -126,7 +150,11 @@ impl Service {
                 self.send(
                     turn,
                     node,
-                    if is_first_grant { Kind::Command(Command::MEASURE, None) } else { kind },
+                    if is_first_grant {
+                        Kind::Command(Command::MEASURE, None)
+                    } else {
+                        kind
+                    },
                 );
             }
         }
@@ -138,8 +166,14 @@ impl Service {
             if state.tick.is_some() || node.clock < state.sleeps_until {
                 continue;
             }
-            let (clock, leads) = (self.replicas[&node.id].store.lease_clock(), node.leader == Some(node.id));
-            match state.ticker.look(clock, node.clock.since(Time::ZERO), leads) {
+            let (clock, leads) = (
+                self.replicas[&node.id].store.lease_clock(),
+                node.leader == Some(node.id),
+            );
+            match state
+                .ticker
+                .look(clock, node.clock.since(Time::ZERO), leads)
+            {
                 Some(elapsed) => {
                     self.findings.count_if(!leads, "ticks of followers");
                     let tick = self.send(turn, node.id, Kind::Command(elapsed, None));
@@ -159,13 +193,24 @@ impl Service {
 
     /// Adds a watcher if there are too few, and polls all watchers. At random, a watcher moves to another node, stalls or ends.
     fn poll_watchers(&mut self, turn: &Turn<'_>) {
-        let Self { rng, replicas, order, watchers, findings, known_revision, .. } = self;
-        let Some(other) = rng.pick(&turn.nodes).map(|node| &replicas[&node.id]) else { return };
+        let Self {
+            rng,
+            replicas,
+            order,
+            watchers,
+            findings,
+            known_revision,
+            ..
+        } = self;
+        let Some(other) = rng.pick(&turn.nodes).map(|node| &replicas[&node.id]) else {
+            return;
+        };
         if watchers.len() < WATCHERS {
             watchers.push(Watcher::new(other, order, rng, findings));
         }
         watchers.retain_mut(|watcher| {
-            let is_served = watcher.is_open() && turn.nodes.iter().any(|node| node.id == watcher.node);
+            let is_served =
+                watcher.is_open() && turn.nodes.iter().any(|node| node.id == watcher.node);
             if rng.one_in(if is_served { 100 } else { 20 }) {
                 watcher.resume(other, findings);
             } else if !is_served {
@@ -195,15 +240,35 @@ impl Workload for Service {
     }
 
     fn start(&mut self, node: NodeId) {
-        self.replicas.insert(node, Replica { node, store: Store::default(), applied: 0 });
+        self.replicas.insert(
+            node,
+            Replica {
+                node,
+                store: Store::default(),
+                applied: 0,
+            },
+        );
         self.timekeeping.remove(&node);
-        self.watchers.iter_mut().filter(|watcher| watcher.node == node).for_each(Watcher::close);
+        self.watchers
+            .iter_mut()
+            .filter(|watcher| watcher.node == node)
+            .for_each(Watcher::close);
     }
 
     fn apply(&mut self, now: Time, node: NodeId, at: ApplyContext, request: u64, command: Bytes) {
-        let Self { order, holders, findings, .. } = self;
-        let (replica, call) = (self.replicas.get_mut(&node).unwrap(), self.calls.get_mut(&request).unwrap());
-        let Kind::Command(sent, response) = &mut call.kind else { panic!("{call:?} is in the log") };
+        let Self {
+            order,
+            holders,
+            findings,
+            ..
+        } = self;
+        let (replica, call) = (
+            self.replicas.get_mut(&node).unwrap(),
+            self.calls.get_mut(&request).unwrap(),
+        );
+        let Kind::Command(sent, response) = &mut call.kind else {
+            panic!("{call:?} is in the log")
+        };
         let answer = replica.store.apply(at, Command::decode(command).unwrap());
         replica.applied += 1;
         if order.is_new(replica) {
@@ -232,9 +297,13 @@ impl Workload for Service {
         let (applied, mut state) = snapshot.split_first_chunk().unwrap();
         replica.applied = u64::from_le_bytes(*applied) as usize;
         replica.store.restore(&mut state).unwrap();
-        self.findings.count_if(replica.store.leases().next().is_some(), "leases restored");
+        self.findings
+            .count_if(replica.store.leases().next().is_some(), "leases restored");
         self.order.check_state(replica, &mut self.findings);
-        self.watchers.iter_mut().filter(|watcher| watcher.node == node).for_each(Watcher::record_restore);
+        self.watchers
+            .iter_mut()
+            .filter(|watcher| watcher.node == node)
+            .for_each(Watcher::record_restore);
     }
 
     fn answer(&mut self, now: Time, request: u64) {
@@ -244,21 +313,35 @@ impl Workload for Service {
             Kind::Read(query, level) => {
                 let replica = &self.replicas[&call.node];
                 self.order.check_read(replica, query, &mut self.findings);
-                let revision_min = if *level == LOCAL_READ { Revision::ZERO } else { call.known_revision };
+                let revision_min = if *level == LOCAL_READ {
+                    Revision::ZERO
+                } else {
+                    call.known_revision
+                };
                 (replica.store.contents().revision(), revision_min)
             }
             Kind::Command(command, answer) => {
-                let answer = answer.as_ref().expect("a node applies a command before it responds");
-                self.holders.on_response(call.sent_at, now, command, answer, &mut self.rng);
+                let answer = answer
+                    .as_ref()
+                    .expect("a node applies a command before it responds");
+                self.holders
+                    .on_response(call.sent_at, now, command, answer, &mut self.rng);
                 self.is_measured |= *command == Command::MEASURE;
                 let Ok(done) = answer else { return };
                 (
                     revision_of(done),
-                    if has_changed(done) { call.known_revision.next() } else { call.known_revision },
+                    if has_changed(done) {
+                        call.known_revision.next()
+                    } else {
+                        call.known_revision
+                    },
                 )
             }
         };
-        self.findings.require(REAL_TIME, revision >= revision_min, || format!("{call:?} is at {revision}"));
+        self.findings
+            .require(REAL_TIME, revision >= revision_min, || {
+                format!("{call:?} is at {revision}")
+            });
         self.known_revision = self.known_revision.max(revision);
     }
 
@@ -271,8 +354,17 @@ impl Workload for Service {
     }
 
     fn outstanding(&self) -> Option<Violation> {
-        let lease = self.order.model.leases.keys().next().filter(|_| self.findings.checks(ENDS))?;
-        Some(Violation { property: ENDS, what: format!("lease {lease} has not expired") })
+        let lease = self
+            .order
+            .model
+            .leases
+            .keys()
+            .next()
+            .filter(|_| self.findings.checks(ENDS))?;
+        Some(Violation {
+            property: ENDS,
+            what: format!("lease {lease} has not expired"),
+        })
     }
 
     fn counts(&self) -> BTreeMap<&'static str, u64> {
@@ -283,16 +375,20 @@ impl Workload for Service {
 const fn revision_of(done: &Done) -> Revision {
     match done {
         Done::Transaction(answer) => answer.revision,
-        Done::Revision(revision) | Done::Granted { revision, .. } | Done::Renewed { revision, .. } => {
-            *revision
-        }
+        Done::Revision(revision)
+        | Done::Granted { revision, .. }
+        | Done::Renewed { revision, .. } => *revision,
     }
 }
 
 /// Returns true if `done` reports a transaction that changed keys.
 fn has_changed(done: &Done) -> bool {
-    let changes =
-        |answer: &_| matches!(answer, OperationAnswer::Put(_) | OperationAnswer::Delete { count: 1.., .. });
+    let changes = |answer: &_| {
+        matches!(
+            answer,
+            OperationAnswer::Put(_) | OperationAnswer::Delete { count: 1.., .. }
+        )
+    };
     matches!(done, Done::Transaction(answer) if answer.answers.iter().any(changes))
 }
 

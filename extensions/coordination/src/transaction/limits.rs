@@ -30,35 +30,53 @@ impl Transaction {
     pub fn check_with_limit(&self, operations_max: usize) -> Result<(), Refusal> {
         check_length(Branches::of(self), operations_max, operations_max, 0)?;
         // A single operation cannot conflict.
-        let mut outcomes =
-            [&self.success, &self.failure].into_iter().filter(|operations| operations.len() > 1);
+        let mut outcomes = [&self.success, &self.failure]
+            .into_iter()
+            .filter(|operations| operations.len() > 1);
         outcomes.try_for_each(|operations| WriteSet::of(operations).map(drop))
     }
 
     /// Returns true if [`check`](Self::check) rejects the transaction as too long.
     pub fn exceeds_default_limit(&self) -> bool {
-        matches!(check_length(Branches::of(self), PARTS_MAX, PARTS_MAX, 0), Err(Refusal::TooLong { .. }))
+        matches!(
+            check_length(Branches::of(self), PARTS_MAX, PARTS_MAX, 0),
+            Err(Refusal::TooLong { .. })
+        )
     }
 }
 
 /// Checks that a transaction at nesting level `depth` fits into the `left` of `max` operations, and rejects empty keys.
-fn check_length(transaction: Branches<'_>, max: usize, left: usize, depth: usize) -> Result<(), Refusal> {
-    let Branches { conditions, success, failure } = transaction;
+fn check_length(
+    transaction: Branches<'_>,
+    max: usize,
+    left: usize,
+    depth: usize,
+) -> Result<(), Refusal> {
+    let Branches {
+        conditions,
+        success,
+        failure,
+    } = transaction;
     let count = |operations| steps(operations).take(left.saturating_add(1)).count();
     let longest = conditions.len().max(count(success)).max(count(failure));
     if longest > left || depth > DEPTH_MAX {
         return Err(Refusal::TooLong { max });
     }
-    if conditions.iter().any(|condition| is_empty_key(&condition.range)) {
+    if conditions
+        .iter()
+        .any(|condition| is_empty_key(&condition.range))
+    {
         return Err(Refusal::EmptyKey);
     }
-    steps(success).chain(steps(failure)).try_for_each(|step| match step {
-        Step::Transaction(inner) => check_length(inner, max, left - longest, depth + 1),
-        Step::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
-        Step::Delete(delete) if is_empty_key(&delete.range) => Err(Refusal::EmptyKey),
-        Step::Range(query) if is_empty_key(&query.range) => Err(Refusal::EmptyKey),
-        _ => Ok(()),
-    })
+    steps(success)
+        .chain(steps(failure))
+        .try_for_each(|step| match step {
+            Step::Transaction(inner) => check_length(inner, max, left - longest, depth + 1),
+            Step::Put(put) if put.key.is_empty() => Err(Refusal::EmptyKey),
+            Step::Delete(delete) if is_empty_key(&delete.range) => Err(Refusal::EmptyKey),
+            Step::Range(query) if is_empty_key(&query.range) => Err(Refusal::EmptyKey),
+            _ => Ok(()),
+        })
 }
 
 /// Returns true if `range` consists of only the empty key.
@@ -109,14 +127,22 @@ impl<'a> WriteSet<'a> {
 
     fn put(&mut self, key: &'a [u8]) -> Result<(), Refusal> {
         let is_free = !self.deletes.contain(key) && self.puts.insert(key);
-        if is_free { Ok(()) } else { Err(Refusal::ChangedTwice) }
+        if is_free {
+            Ok(())
+        } else {
+            Err(Refusal::ChangedTwice)
+        }
     }
 }
 
 /// Returns the union of 2 sets, and whether they were disjoint. Moves the smaller set into the larger set, so that each key moves only a few
 /// times at any nesting depth.
 fn union<'a>(one: BTreeSet<&'a [u8]>, other: BTreeSet<&'a [u8]>) -> (BTreeSet<&'a [u8]>, bool) {
-    let (mut larger, smaller) = if one.len() < other.len() { (other, one) } else { (one, other) };
+    let (mut larger, smaller) = if one.len() < other.len() {
+        (other, one)
+    } else {
+        (one, other)
+    };
     let all = larger.len() + smaller.len();
     larger.extend(smaller);
     let are_disjoint = larger.len() == all;
@@ -155,7 +181,10 @@ impl<'a> Deletes<'a> {
     /// Returns the last range that starts at or before `limit`. `None` is unbounded.
     fn last_upto(&self, limit: Option<&[u8]>) -> Option<(&'a [u8], Option<&'a [u8]>)> {
         let last = match limit {
-            Some(limit) => self.ranges.range::<[u8], _>((Unbounded, Included(limit))).next_back(),
+            Some(limit) => self
+                .ranges
+                .range::<[u8], _>((Unbounded, Included(limit)))
+                .next_back(),
             None => self.ranges.last_key_value(),
         };
         last.map(|(start, end)| (*start, *end))
@@ -166,11 +195,18 @@ impl<'a> Deletes<'a> {
             std::mem::swap(self, &mut other);
         }
         self.keys.extend(other.keys);
-        other.ranges.into_iter().for_each(|(start, end)| self.add_range(start, end));
+        other
+            .ranges
+            .into_iter()
+            .for_each(|(start, end)| self.add_range(start, end));
     }
 
     fn contain_any(&self, keys: &BTreeSet<&[u8]>) -> bool {
-        let next = |start: &[u8]| keys.range::<[u8], _>((Included(start), Unbounded)).next().copied();
+        let next = |start: &[u8]| {
+            keys.range::<[u8], _>((Included(start), Unbounded))
+                .next()
+                .copied()
+        };
         let within = |(start, end): (&[u8], Option<&[u8]>)| {
             next(start).is_some_and(|key| end.is_none_or(|end| key < end))
         };
@@ -180,7 +216,9 @@ impl<'a> Deletes<'a> {
 
     fn contain(&self, key: &[u8]) -> bool {
         self.keys.contains(key)
-            || self.last_upto(Some(key)).is_some_and(|(_, end)| end.is_none_or(|end| key < end))
+            || self
+                .last_upto(Some(key))
+                .is_some_and(|(_, end)| end.is_none_or(|end| key < end))
     }
 }
 
@@ -198,18 +236,39 @@ mod tests {
         let twice = Err(Refusal::ChangedTwice);
         let new = Transaction::new;
         assert_eq!(new().then(put("a")).then(put("a")).check(), twice);
-        assert_eq!(new().then(put("b")).then(Delete::new(KeyRange::between("a", "c"))).check(), twice);
+        assert_eq!(
+            new()
+                .then(put("b"))
+                .then(Delete::new(KeyRange::between("a", "c")))
+                .check(),
+            twice
+        );
         assert_eq!(
             new().otherwise(put("a")).otherwise(put("a")).check(),
             twice,
             "a branch that would not run is checked too"
         );
         assert_eq!(new().then(put("a")).otherwise(put("a")).check(), Ok(()));
-        assert_eq!(new().then(Delete::new("a")).then(Delete::new(KeyRange::all())).check(), Ok(()));
+        assert_eq!(
+            new()
+                .then(Delete::new("a"))
+                .then(Delete::new(KeyRange::all()))
+                .check(),
+            Ok(())
+        );
         let inner = new().then(put("a")).otherwise(put("a"));
         assert_eq!(new().then_transaction(inner.clone()).check(), Ok(()));
-        assert_eq!(new().then(put("a")).then_transaction(inner.clone()).check(), twice);
-        assert_eq!(new().then_transaction(inner.clone()).then_transaction(inner).check(), twice);
+        assert_eq!(
+            new().then(put("a")).then_transaction(inner.clone()).check(),
+            twice
+        );
+        assert_eq!(
+            new()
+                .then_transaction(inner.clone())
+                .then_transaction(inner)
+                .check(),
+            twice
+        );
     }
 
     #[test]
@@ -218,24 +277,43 @@ mod tests {
         let ranges = ranges.map(|(start, end)| KeyRange::between(start, end));
         let mut deletes = Deletes::default();
         ranges.iter().for_each(|range| deletes.add(range));
-        assert_eq!(deletes.ranges, BTreeMap::from([(&b"a"[..], Some(&b"p"[..]))]));
+        assert_eq!(
+            deletes.ranges,
+            BTreeMap::from([(&b"a"[..], Some(&b"p"[..]))])
+        );
         assert!(deletes.contain(b"a") && deletes.contain(b"oz") && !deletes.contain(b"p"));
     }
 
     #[test]
     fn check_rejects_too_long_or_too_deep_transaction() {
-        let long =
-            |count: usize| (0..count).fold(Transaction::new(), |all, _| all.when(Condition::missing("a")));
+        let long = |count: usize| {
+            (0..count).fold(Transaction::new(), |all, _| {
+                all.when(Condition::missing("a"))
+            })
+        };
         assert_eq!(long(PARTS_MAX).check(), Ok(()));
-        assert_eq!(long(PARTS_MAX + 1).check(), Err(Refusal::TooLong { max: PARTS_MAX }));
+        assert_eq!(
+            long(PARTS_MAX + 1).check(),
+            Err(Refusal::TooLong { max: PARTS_MAX })
+        );
         let deep = |depth: usize| {
-            (1..depth).fold(Transaction::new(), |inner, _| Transaction::new().then_transaction(inner))
+            (1..depth).fold(Transaction::new(), |inner, _| {
+                Transaction::new().then_transaction(inner)
+            })
         };
         assert_eq!(deep(PARTS_MAX).check(), Ok(()));
-        assert!(long(PARTS_MAX + 1).exceeds_default_limit() && !long(PARTS_MAX).exceeds_default_limit());
+        assert!(
+            long(PARTS_MAX + 1).exceeds_default_limit() && !long(PARTS_MAX).exceeds_default_limit()
+        );
         assert_eq!(long(1000).check_with_limit(1000), Ok(()));
-        assert_eq!(long(11).check_with_limit(10), Err(Refusal::TooLong { max: 10 }));
-        assert_eq!(deep(1000).check_with_limit(usize::MAX), Err(Refusal::TooLong { max: usize::MAX }));
+        assert_eq!(
+            long(11).check_with_limit(10),
+            Err(Refusal::TooLong { max: 10 })
+        );
+        assert_eq!(
+            deep(1000).check_with_limit(usize::MAX),
+            Err(Refusal::TooLong { max: usize::MAX })
+        );
         assert_eq!(deep(1000).check(), Err(Refusal::TooLong { max: PARTS_MAX }));
     }
 }

@@ -23,8 +23,16 @@ pub(crate) struct Branches<'a> {
 
 impl<'a> Branches<'a> {
     pub(crate) fn of(transaction: &'a Transaction) -> Self {
-        let Transaction { conditions, success, failure } = transaction;
-        Self { conditions, success, failure }
+        let Transaction {
+            conditions,
+            success,
+            failure,
+        } = transaction;
+        Self {
+            conditions,
+            success,
+            failure,
+        }
     }
 }
 
@@ -36,14 +44,22 @@ pub(crate) fn steps(mut operations: &[Operation]) -> impl Iterator<Item = Step<'
             Operation::Range(query) => Step::Range(query),
             Operation::Put(put) => Step::Put(put),
             Operation::Delete(delete) => Step::Delete(delete),
-            Operation::Transaction { conditions, success, failure } => {
+            Operation::Transaction {
+                conditions,
+                success,
+                failure,
+            } => {
                 let mut take = |count: u32| {
                     let (taken, left) = rest.split_at(rest.len().min(count as usize));
                     rest = left;
                     taken
                 };
                 let (success, failure) = (take(*success), take(*failure));
-                Step::Transaction(Branches { conditions, success, failure })
+                Step::Transaction(Branches {
+                    conditions,
+                    success,
+                    failure,
+                })
             }
         };
         operations = rest;

@@ -33,17 +33,30 @@ impl Transaction {
 }
 
 fn touches(operation: &Operation) -> [Option<Touch>; 3] {
-    let read = |range: &KeyRange, is_returned: bool| is_returned.then(|| Touch::Read(range.clone()));
+    let read =
+        |range: &KeyRange, is_returned: bool| is_returned.then(|| Touch::Read(range.clone()));
     match operation {
         Operation::Range(query) => [read(&query.range, true), None, None],
         Operation::Put(put) => {
             let key = KeyRange::key(put.key.clone());
-            let lease = if let PutLease::Some(lease) = put.lease { Some(Touch::Attach(lease)) } else { None };
-            [read(&key, put.returns_previous), Some(Touch::Write(key)), lease]
+            let lease = if let PutLease::Some(lease) = put.lease {
+                Some(Touch::Attach(lease))
+            } else {
+                None
+            };
+            [
+                read(&key, put.returns_previous),
+                Some(Touch::Write(key)),
+                lease,
+            ]
         }
         Operation::Delete(delete) => {
             let range = &delete.range;
-            [read(range, delete.returns_previous), Some(Touch::Write(range.clone())), None]
+            [
+                read(range, delete.returns_previous),
+                Some(Touch::Write(range.clone())),
+                None,
+            ]
         }
         Operation::Transaction { .. } => [None, None, None],
     }
@@ -58,8 +71,12 @@ mod tests {
     fn touches_cover_both_branches_at_every_depth() {
         let read = |key: &'static str| Touch::Read(key.into());
         let write = |key: &'static str| Touch::Write(key.into());
-        let innermost = Transaction::new().when(Condition::missing("a")).otherwise(Put::new("b", ""));
-        let inner = Transaction::new().then_transaction(innermost).then(RangeQuery::new("c"));
+        let innermost = Transaction::new()
+            .when(Condition::missing("a"))
+            .otherwise(Put::new("b", ""));
+        let inner = Transaction::new()
+            .then_transaction(innermost)
+            .then(RangeQuery::new("c"));
         let outer = Transaction::new()
             .when(Condition::missing("d"))
             .otherwise_transaction(inner)

@@ -29,7 +29,12 @@ pub(crate) struct Dispatcher {
 
 impl Default for Dispatcher {
     fn default() -> Self {
-        Self { state: Mutex::new(State { revision: Revision::FIRST, ..State::default() }) }
+        Self {
+            state: Mutex::new(State {
+                revision: Revision::FIRST,
+                ..State::default()
+            }),
+        }
     }
 }
 
@@ -55,7 +60,9 @@ impl Hasher for IdHasher {
     }
 
     fn write_u64(&mut self, id: u64) {
-        self.0 = (self.0 ^ id).wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(26);
+        self.0 = (self.0 ^ id)
+            .wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            .rotate_left(26);
     }
 
     fn finish(&self) -> u64 {
@@ -110,7 +117,10 @@ impl Dispatcher {
         }
         for inbox in state.inboxes.values() {
             let mut pending = lock(&inbox.pending);
-            let first = pending.queue.front().map_or(next, |(revision, _)| *revision);
+            let first = pending
+                .queue
+                .front()
+                .map_or(next, |(revision, _)| *revision);
             pending.behind_from.get_or_insert(first);
             pending.queue.clear();
             drop(pending);

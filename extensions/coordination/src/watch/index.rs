@@ -55,10 +55,19 @@ impl WatchIndex {
         let (mut found, mut distinct) = (Vec::new(), 0);
         for key in events.iter().map(|event| &event.now.key[..]) {
             found.extend(self.keys.get(key).into_iter().flatten());
-            for length in self.lengths.keys().take_while(|length| **length <= key.len()) {
+            for length in self
+                .lengths
+                .keys()
+                .take_while(|length| **length <= key.len())
+            {
                 found.extend(self.prefixes.get(&key[..*length]).into_iter().flatten());
             }
-            found.extend(self.others.iter().filter(|(_, range)| range.contains(key)).map(|(id, _)| id));
+            found.extend(
+                self.others
+                    .iter()
+                    .filter(|(_, range)| range.contains(key))
+                    .map(|(id, _)| id),
+            );
             // Deduplicate early, because many events may match the same watches.
             if found.len() > 2 * distinct {
                 distinct = sort_and_dedup(&mut found);
@@ -82,7 +91,9 @@ fn is_prefix(range: &KeyRange) -> bool {
 
 /// Removes the watch `id` from `key`. Returns true if it was the last watch on `key`.
 fn remove(watches: &mut HashMap<Bytes, BTreeSet<WatchId>>, key: &Bytes, id: WatchId) -> bool {
-    let Some(of_key) = watches.get_mut(key) else { return false };
+    let Some(of_key) = watches.get_mut(key) else {
+        return false;
+    };
     of_key.remove(&id);
     let is_last = of_key.is_empty();
     if is_last {

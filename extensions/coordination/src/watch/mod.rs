@@ -61,7 +61,13 @@ impl Watches {
         let range = range.into();
         let first = first.unwrap_or_else(|| self.0.state().revision.next());
         let (id, inbox) = self.0.register(&range, first);
-        Watch { dispatcher: self.0.clone(), id, range, first, inbox }
+        Watch {
+            dispatcher: self.0.clone(),
+            id,
+            range,
+            first,
+            inbox,
+        }
     }
 
     /// Returns the revision that this node has applied. A watch from the next revision sees every later change.
@@ -135,7 +141,10 @@ impl Watch {
                 events.truncate(2);
             }
             if !events.is_empty() {
-                return Poll::Ready(Ok(Changes { revision: *revision, events }));
+                return Poll::Ready(Ok(Changes {
+                    revision: *revision,
+                    events,
+                }));
             }
         }
     }
@@ -172,9 +181,16 @@ impl Watch {
             is_gone = first <= compacted;
         }
         if is_gone {
-            return Err(Refusal::Compacted { asked: first, compacted });
+            return Err(Refusal::Compacted {
+                asked: first,
+                compacted,
+            });
         }
-        let is_match = |events: &[Event]| events.iter().any(|event| self.range.contains(&event.now.key));
+        let is_match = |events: &[Event]| {
+            events
+                .iter()
+                .any(|event| self.range.contains(&event.now.key))
+        };
         let (mut found, mut read_upto) = (Vec::new(), newest);
         for (scanned, (revision, events)) in (1..).zip(changes.since(first)) {
             if is_match(events) {

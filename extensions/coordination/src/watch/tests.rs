@@ -21,8 +21,12 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let ranges =
-        vec![KeyRange::key("a"), KeyRange::prefix("a"), KeyRange::all(), KeyRange::between("ab", "c")];
+    let ranges = vec![
+        KeyRange::key("a"),
+        KeyRange::prefix("a"),
+        KeyRange::all(),
+        KeyRange::between("ab", "c"),
+    ];
     prop_oneof![
         8 => prop::sample::select(vec!["a", "ab", "b", "c"]).prop_map(Step::Put),
         1 => Just(Step::DeleteAll),
@@ -75,18 +79,37 @@ impl Watcher {
             event.now.mod_revision >= self.watch.first && self.watch.range.contains(&event.now.key)
         };
         let expected: Vec<_> = history.iter().filter(is_match).cloned().collect();
-        assert_eq!(self.seen, expected[..self.seen.len()], "events are delivered in order, each once");
-        let next = expected.get(self.seen.len()).map(|event| event.now.mod_revision);
+        assert_eq!(
+            self.seen,
+            expected[..self.seen.len()],
+            "events are delivered in order, each once"
+        );
+        let next = expected
+            .get(self.seen.len())
+            .map(|event| event.now.mod_revision);
         let last = self.seen.last().map(|event| event.now.mod_revision);
-        assert!(next.is_none() || next != last, "revision {next:?} was delivered only in part");
+        assert!(
+            next.is_none() || next != last,
+            "revision {next:?} was delivered only in part"
+        );
         if let Some(progress) = self.watch.progress().filter(|_| !self.is_refused) {
-            assert!(next.is_none_or(|next| next > progress), "{next:?} was still to come at {progress}");
+            assert!(
+                next.is_none_or(|next| next > progress),
+                "{next:?} was still to come at {progress}"
+            );
         }
     }
 }
 
 fn apply(store: &mut Store, index: u64, command: Command) {
-    let _ = store.apply(ApplyContext { index: Index(index), offset: 0, time: LogTime::ZERO }, command);
+    let _ = store.apply(
+        ApplyContext {
+            index: Index(index),
+            offset: 0,
+            time: LogTime::ZERO,
+        },
+        command,
+    );
 }
 
 proptest! {
@@ -148,7 +171,10 @@ fn watch_wakes_on_change_and_unregisters_on_drop() {
     });
     assert_eq!((changes.revision, changes.events.len()), (Revision(3), 1));
     drop(watch);
-    assert!(format!("{watches:?}").contains("inboxes: {}"), "{watches:?}");
+    assert!(
+        format!("{watches:?}").contains("inboxes: {}"),
+        "{watches:?}"
+    );
 }
 
 #[test]
@@ -156,5 +182,8 @@ fn watch_on_new_store_reports_first_revision_as_progress() {
     let watches = Store::default().watches();
     assert_eq!(watches.revision(), Revision::FIRST);
     let from_now = watches.watch("a", None);
-    assert_eq!((from_now.first, from_now.progress()), (Revision(2), Some(Revision::FIRST)));
+    assert_eq!(
+        (from_now.first, from_now.progress()),
+        (Revision(2), Some(Revision::FIRST))
+    );
 }

@@ -67,7 +67,11 @@ pub(crate) async fn lock_holder_with_revoked_lease_cannot_write<E: Engine>() {
     let [a, b, _c] = start::<E>(&settings());
     let lock = a.lease(LONG).await.unwrap().lock("l").await.unwrap();
     lock.transaction(write("a")).await.unwrap();
-    b.node().propose(Command::Revoke(lock.lease().id())).await.unwrap().unwrap();
+    b.node()
+        .propose(Command::Revoke(lock.lease().id()))
+        .await
+        .unwrap()
+        .unwrap();
     let next = b.lock("l").await.unwrap();
     assert!(next.fencing_token() > lock.fencing_token());
     let late = lock.transaction(write("a, late")).await;
@@ -90,7 +94,10 @@ pub(crate) async fn lock_future_dropped_leaves_no_queue_key<E: Engine>() {
     until_count(&a, format!("l/{}.1", lease.id()), 1).await;
     waiter.abort();
     until_count(&a, "l/", 1).await;
-    assert!(!lease.is_lost(), "the queue key was deleted while its lease was still alive");
+    assert!(
+        !lease.is_lost(),
+        "the queue key was deleted while its lease was still alive"
+    );
     first_lock.release().await.unwrap();
     lease.lock("l").await.unwrap();
 }
@@ -110,7 +117,10 @@ pub(crate) async fn election_leader_resigns_and_next_candidate_leads<E: Engine>(
     assert_eq!(leaders.next().await.unwrap().unwrap().value, "b");
     second.lease().clone().revoke().await.unwrap();
     second.lost().await;
-    assert!(matches!(second.proclaim("b").await, Err(Error::Lost { .. })));
+    assert!(matches!(
+        second.proclaim("b").await,
+        Err(Error::Lost { .. })
+    ));
     assert_eq!(leaders.next().await.unwrap(), None);
 }
 

@@ -52,7 +52,10 @@ fn settings<E>() -> ClusterSetup<E> {
 }
 
 fn start<E: Engine>(setup: &ClusterSetup<E>) -> [Coordination; 3] {
-    setup.start(Store::default).into_nodes().map(|node| Coordination::new(node).unwrap())
+    setup
+        .start(Store::default)
+        .into_nodes()
+        .map(|node| Coordination::new(node).unwrap())
 }
 
 /// Waits until exactly `count` keys start with `prefix`.

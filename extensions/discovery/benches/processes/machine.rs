@@ -29,14 +29,22 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     let [expected, private, public, seeds, data] = arguments else {
         return Err("expected 5 arguments".into());
     };
-    let (expected, public, secret) =
-        (expected.parse()?, format!("127.0.0.1:{public}"), Secret::new([7; 32])?);
-    let config = DiscoveryConfig::default().expected(expected).secret(Some(secret.clone()));
+    let (expected, public, secret) = (
+        expected.parse()?,
+        format!("127.0.0.1:{public}"),
+        Secret::new([7; 32])?,
+    );
+    let config = DiscoveryConfig::default()
+        .expected(expected)
+        .secret(Some(secret.clone()));
     let config = config.advertised(Some(public.clone()));
-    let discovery = config.start("bench", [seeds], format!("127.0.0.1:{private}"), data).await?;
+    let discovery = config
+        .start("bench", [seeds], format!("127.0.0.1:{private}"), data)
+        .await?;
     let events = Events::default();
     let record_event = |event| events.send_modify(|events| events.extend([(event, now())]));
-    let all_alive = |machines: &[Machine]| machines.iter().filter(|it| it.is_alive()).count() == expected;
+    let all_alive =
+        |machines: &[Machine]| machines.iter().filter(|it| it.is_alive()).count() == expected;
     let found = async {
         until(&discovery, all_alive).await;
         record_event(FOUND);
@@ -46,17 +54,31 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
         let assignment = discovery.assignment().await?;
         let builder = Node::builder("bench", assignment.node, assignment.members, Sum::default())
             .engine::<Raft>()
-            .storage(FileLog::open_with_config(data, FileLogConfig::default().segment_bytes(1 << 20))?)
+            .storage(FileLog::open_with_config(
+                data,
+                FileLogConfig::default().segment_bytes(1 << 20),
+            )?)
             .transport(
-                Tcp::listen(&public).await?.with_peers(assignment.node, assignment.peers).with_secret(secret),
+                Tcp::listen(&public)
+                    .await?
+                    .with_peers(assignment.node, assignment.peers)
+                    .with_secret(secret),
             );
-        let node = if assignment.joins { builder.join() } else { builder }.start()?;
+        let node = if assignment.joins {
+            builder.join()
+        } else {
+            builder
+        }
+        .start()?;
         discovery.follow(&node).await;
         while node.read(|_| ()).await.is_err() {
             sleep(Duration::from_millis(20)).await;
         }
         record_event(READ);
-        let _ = events.subscribe().wait_for(|events| events.contains_key(ALL_ALIVE)).await;
+        let _ = events
+            .subscribe()
+            .wait_for(|events| events.contains_key(ALL_ALIVE))
+            .await;
         until(&discovery, |machines| !all_alive(machines)).await;
         record_event(SUSPECTED);
         Ok::<_, Failure>(node)
@@ -69,7 +91,11 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
                 record_event(ALL_ALIVE);
             }
             let mut events = events.subscribe();
-            let events = timeout(TIMEOUT, events.wait_for(|events| events.contains_key(&*event))).await;
+            let events = timeout(
+                TIMEOUT,
+                events.wait_for(|events| events.contains_key(&*event)),
+            )
+            .await;
             process::respond(
                 events.map_err(|_| format!("timed out waiting for the event {event}"))??[&*event],
             );

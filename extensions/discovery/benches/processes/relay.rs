@@ -26,10 +26,22 @@ pub(crate) struct Relay {
 
 impl Relay {
     pub(crate) fn start(machines: &[Ports], seed: u64) -> Result<Self, Failure> {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_io().build()?;
-        let bind =
-            |it: &Ports| Ok((it.private, runtime.block_on(UdpSocket::bind(("127.0.0.1", it.public)))?));
-        let sockets = Arc::new(machines.iter().map(bind).collect::<Result<BTreeMap<_, _>, Failure>>()?);
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_io()
+            .build()?;
+        let bind = |it: &Ports| {
+            Ok((
+                it.private,
+                runtime.block_on(UdpSocket::bind(("127.0.0.1", it.public)))?,
+            ))
+        };
+        let sockets = Arc::new(
+            machines
+                .iter()
+                .map(bind)
+                .collect::<Result<BTreeMap<_, _>, Failure>>()?,
+        );
         for (at, machine) in (0..).zip(machines) {
             runtime.spawn(forward_to(
                 machine.private,

@@ -24,7 +24,10 @@ pub(crate) use presence_tracker::PresenceTracker;
 
 /// The state of a member, according to the membership and the local node's connections.
 #[derive(Clone, PartialEq, Eq, Debug)]
-#[allow(clippy::struct_excessive_bools, reason = "independent facts, from three sources")]
+#[allow(
+    clippy::struct_excessive_bools,
+    reason = "independent facts, from three sources"
+)]
 pub(crate) struct Member {
     pub(crate) node: NodeId,
     pub(crate) is_voter: bool,
@@ -117,16 +120,31 @@ pub(crate) struct Autopilot {
 impl Autopilot {
     pub(crate) fn new(policy: Policy) -> Self {
         let (members, machines, failed) = (Vec::new(), Vec::new(), Vec::new());
-        Self { policy, now: Duration::ZERO, members, machines, disconnected: BTreeMap::new(), failed }
+        Self {
+            policy,
+            now: Duration::ZERO,
+            members,
+            machines,
+            disconnected: BTreeMap::new(),
+            failed,
+        }
     }
 
     /// Records the current state of the members and of gossip. Followers also call this, so that a new leader need not restart its timers.
     pub(crate) fn observe(&mut self, now: Duration, members: Vec<Member>, machines: Vec<Machine>) {
         // After a gap, such as a process pause, the node cannot know which peers were connected, so the timers restart.
         let is_continuous = now <= self.now + POLL_GAP_MAX;
-        let since = |node| self.disconnected.get(&node).copied().filter(|_| is_continuous).unwrap_or(now);
+        let since = |node| {
+            self.disconnected
+                .get(&node)
+                .copied()
+                .filter(|_| is_continuous)
+                .unwrap_or(now)
+        };
         let disconnected_members = members.iter().filter(|member| !member.is_connected);
-        self.disconnected = disconnected_members.map(|member| (member.node, since(member.node))).collect();
+        self.disconnected = disconnected_members
+            .map(|member| (member.node, since(member.node)))
+            .collect();
         self.failed.retain(|(_, at)| now < *at + BACKOFF);
         (self.now, self.members, self.machines) = (now, members, machines);
     }
@@ -137,15 +155,38 @@ impl Autopilot {
 
     /// Returns the next step for the leader, with its reason.
     pub(crate) fn next_step(&self) -> Option<(Step, String)> {
-        let dead =
-            || self.members.iter().filter_map(|member| Some((member, self.removal_reason(member.node)?)));
-        let replacements = dead().filter(|(dead, _)| dead.is_voter).flat_map(|(dead, reason)| {
-            let standbys = self.standbys(Some(dead)).into_iter();
-            standbys.map(move |by| (Step::Replace { dead: dead.node, by: by.node }, reason.clone()))
+        let dead = || {
+            self.members
+                .iter()
+                .filter_map(|member| Some((member, self.removal_reason(member.node)?)))
+        };
+        let replacements = dead()
+            .filter(|(dead, _)| dead.is_voter)
+            .flat_map(|(dead, reason)| {
+                let standbys = self.standbys(Some(dead)).into_iter();
+                standbys.map(move |by| {
+                    (
+                        Step::Replace {
+                            dead: dead.node,
+                            by: by.node,
+                        },
+                        reason.clone(),
+                    )
+                })
+            });
+        let left = self
+            .members
+            .iter()
+            .filter(|member| self.has_exited_for_good(member));
+        let left = left.map(|member| {
+            (
+                member,
+                format!(
+                    "node {} has stopped, and has asked to be removed",
+                    member.node
+                ),
+            )
         });
-        let left = self.members.iter().filter(|member| self.has_exited_for_good(member));
-        let left = left
-            .map(|member| (member, format!("node {} has stopped, and has asked to be removed", member.node)));
         let removals = dead().chain(left).filter(|(dead, _)| !dead.is_voter);
         let removals = removals.map(|(dead, reason)| (Step::Remove { dead: dead.node }, reason));
         let mut steps = (self.promotions().into_iter())
@@ -175,31 +216,42 @@ impl Autopilot {
     }
 
     fn machines_of(&self, node: NodeId) -> impl Iterator<Item = &Machine> {
-        self.machines.iter().filter(move |machine| machine.node == Some(node))
+        self.machines
+            .iter()
+            .filter(move |machine| machine.node == Some(node))
     }
 
     /// Returns the gossiped addresses to dial for disconnected members. If moves are not followed, returns only the addresses of members
     /// that have no address yet. Used on every node, even without a leader.
     pub(crate) fn hints(&self) -> impl Iterator<Item = (NodeId, &str)> {
         let is_new = |member: &Member| member.address.is_empty() && member.dialled.is_empty();
-        let followed =
-            self.gossiped_addresses().filter(move |(member, _)| self.policy.follows_moves || is_new(member));
+        let followed = self
+            .gossiped_addresses()
+            .filter(move |(member, _)| self.policy.follows_moves || is_new(member));
         followed.map(|(member, address)| (member.node, address))
     }
 
     /// Returns each disconnected member that gossip reports at another address, if moves are not followed. An operator must confirm the address.
     pub(crate) fn unconfirmed(&self) -> impl Iterator<Item = (&Member, &str)> {
-        let has_moved =
-            |(member, address): &(&Member, &str)| !member.dialled.is_empty() && member.dialled != *address;
-        self.gossiped_addresses().filter(|_| !self.policy.follows_moves).filter(has_moved)
+        let has_moved = |(member, address): &(&Member, &str)| {
+            !member.dialled.is_empty() && member.dialled != *address
+        };
+        self.gossiped_addresses()
+            .filter(|_| !self.policy.follows_moves)
+            .filter(has_moved)
     }
 
     /// Returns the address of each disconnected member that gossip reports as alive.
     fn gossiped_addresses(&self) -> impl Iterator<Item = (&Member, &str)> {
-        self.members.iter().filter(|member| !member.is_connected).filter_map(|member| {
-            let machine = self.machines_of(member.node).find(|machine| machine.is_alive())?;
-            Some((member, &*machine.address))
-        })
+        self.members
+            .iter()
+            .filter(|member| !member.is_connected)
+            .filter_map(|member| {
+                let machine = self
+                    .machines_of(member.node)
+                    .find(|machine| machine.is_alive())?;
+                Some((member, &*machine.address))
+            })
     }
 
     /// Returns the faults that show in a comparison of gossip with the local node's connections.
@@ -222,11 +274,22 @@ impl Autopilot {
                 && machines.all(|it| it.suspected_for >= Some(GOSSIP_SILENCE_MIN))
         };
         let describe = |member: &Member| format!("node {} at {}", member.node, member.dialled);
-        let silent: Vec<String> = self.members.iter().filter(is_silent).map(describe).collect();
-        let cause = format!("TCP connects, but gossip (UDP) gets no response from {}", list(&silent));
-        let remedy = format!("{OPEN_UDP}. A member that runs with a member list needs the seeds, too");
+        let silent: Vec<String> = self
+            .members
+            .iter()
+            .filter(is_silent)
+            .map(describe)
+            .collect();
+        let cause = format!(
+            "TCP connects, but gossip (UDP) gets no response from {}",
+            list(&silent)
+        );
+        let remedy =
+            format!("{OPEN_UDP}. A member that runs with a member list needs the seeds, too");
         let blocked = Condition::warning(ProblemKind::Discovery, cause, remedy).subject("gossip");
-        unconfirmed.chain((!silent.is_empty()).then_some(blocked)).collect()
+        unconfirmed
+            .chain((!silent.is_empty()).then_some(blocked))
+            .collect()
     }
 
     /// Returns the reason for removing `node`, or `None` if the member must stay.
@@ -235,16 +298,22 @@ impl Autopilot {
         let disconnected = self.now.saturating_sub(*self.disconnected.get(&node)?);
         // For a machine that is unknown to gossip or has left, only the connection counts.
         let present = self.machines_of(node).filter(|machine| !machine.has_left);
-        let dead_for =
-            present.map(|it| it.suspected_for.unwrap_or_default()).fold(disconnected, Duration::min);
+        let dead_for = present
+            .map(|it| it.suspected_for.unwrap_or_default())
+            .fold(disconnected, Duration::min);
         (dead_for >= after && self.has_majority())
             .then(|| format!("node {node} has been dead for {} s", dead_for.as_secs()))
     }
 
     /// Decides about a join request. Idempotent: the machine retries until it gets a response, and gets the same node ID each time.
     pub(crate) fn admit(&self, request: &JoinRequest) -> Admission {
-        let JoinRequest { machine, address, .. } = request;
-        let member_at_address = self.members.iter().find(|member| member.address == *address);
+        let JoinRequest {
+            machine, address, ..
+        } = request;
+        let member_at_address = self
+            .members
+            .iter()
+            .find(|member| member.address == *address);
         let requested_node = request.node.map(NodeId);
         // In order: a known member; a retry by a machine that was added but has never run; an address that belongs to another member; a
         // removed machine that returns; a new machine.
@@ -262,17 +331,24 @@ impl Autopilot {
                 return Admission::Member(added.node);
             }
             (_, Some(Member { node, .. })) => match self.removal_reason(*node) {
-                Some(reason) => {
-                    (Step::Remove { dead: *node }, format!("{reason}, and another machine has its address"))
-                }
+                Some(reason) => (
+                    Step::Remove { dead: *node },
+                    format!("{reason}, and another machine has its address"),
+                ),
                 None => return Admission::Wait(self.address_taken_reason(*node, address)),
             },
             (Some(node), None) => (
-                Step::Add { node, address: address.clone() },
+                Step::Add {
+                    node,
+                    address: address.clone(),
+                },
                 "the machine has returned after its removal".to_owned(),
             ),
             (None, None) => (
-                Step::Add { node: self.unused_node_id(request.last_node), address: address.clone() },
+                Step::Add {
+                    node: self.unused_node_id(request.last_node),
+                    address: address.clone(),
+                },
                 "the machine is new".to_owned(),
             ),
         };
@@ -287,10 +363,15 @@ impl Autopilot {
     fn address_taken_reason(&self, node: NodeId, address: &str) -> String {
         let remedy = match self.policy.replace_after {
             Some(after) => {
-                format!("the leader removes that node once it has been dead for {} s", after.as_secs())
+                format!(
+                    "the leader removes that node once it has been dead for {} s",
+                    after.as_secs()
+                )
             }
             None => {
-                format!("if its data is gone, remove that node, for example with `quorate remove {node}`")
+                format!(
+                    "if its data is gone, remove that node, for example with `quorate remove {node}`"
+                )
             }
         };
         format!("{address} is the address of node {node}; {remedy}")
@@ -298,11 +379,15 @@ impl Autopilot {
 
     /// Returns a node ID above all IDs that were ever used, because a removed machine may return with its old ID.
     fn unused_node_id(&self, last_node: u64) -> NodeId {
-        let last =
-            self.members.iter().map(|member| member.node.0).fold(last_node.saturating_add(1), u64::max);
+        let last = self
+            .members
+            .iter()
+            .map(|member| member.node.0)
+            .fold(last_node.saturating_add(1), u64::max);
         let is_member = |node: NodeId| self.members.iter().any(|member| member.node == node);
         let mut ids = (last..=u64::MAX).chain(1..last).map(NodeId);
-        ids.find(|node| !is_member(*node) && self.machines_of(*node).next().is_none()).unwrap_or_default()
+        ids.find(|node| !is_member(*node) && self.machines_of(*node).next().is_none())
+            .unwrap_or_default()
     }
 }
 

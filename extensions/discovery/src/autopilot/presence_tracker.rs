@@ -42,24 +42,40 @@ impl PresenceTracker {
     pub(crate) fn observe_log(&mut self, last: Index, removed_at: Option<Index>) {
         if self.had_leader_at.is_none() {
             self.first_index = Some(last);
-        } else if self.presence == Presence::Member && removed_at.is_some() && removed_at <= self.first_index
+        } else if self.presence == Presence::Member
+            && removed_at.is_some()
+            && removed_at <= self.first_index
         {
             (self.presence, self.had_leader_at) = (Presence::Returning, None);
         }
     }
 
     /// Records the node's current state, and returns its presence.
-    pub(crate) fn observe(&mut self, now: Duration, is_removed: bool, has_leader: bool) -> Presence {
-        let is_absent =
-            |since: Duration| self.absence_min.is_some_and(|min| now.saturating_sub(since) >= min);
+    pub(crate) fn observe(
+        &mut self,
+        now: Duration,
+        is_removed: bool,
+        has_leader: bool,
+    ) -> Presence {
+        let is_absent = |since: Duration| {
+            self.absence_min
+                .is_some_and(|min| now.saturating_sub(since) >= min)
+        };
         let is_away = self.had_leader_at.is_none_or(is_absent);
         let was_away = is_away || self.returned_at.is_some_and(|at| now < at + REMOVAL_GRACE);
         if has_leader && !is_removed {
-            self.returned_at =
-                if self.had_leader_at.is_some_and(is_absent) { Some(now) } else { self.returned_at };
+            self.returned_at = if self.had_leader_at.is_some_and(is_absent) {
+                Some(now)
+            } else {
+                self.returned_at
+            };
             (self.had_leader_at, self.presence) = (Some(now), Presence::Member);
         } else if self.presence == Presence::Member && (is_removed || is_away) {
-            self.presence = if was_away { Presence::Returning } else { Presence::Left };
+            self.presence = if was_away {
+                Presence::Returning
+            } else {
+                Presence::Left
+            };
         }
         self.presence
     }
@@ -73,7 +89,10 @@ mod tests {
     fn removed_at(second: u64, led: &[u64], replace_after: Option<u64>) -> Presence {
         let mut tracker = PresenceTracker::new(replace_after.map(Duration::from_secs));
         for at in led {
-            assert_eq!(tracker.observe(Duration::from_secs(*at), false, true), Presence::Member);
+            assert_eq!(
+                tracker.observe(Duration::from_secs(*at), false, true),
+                Presence::Member
+            );
         }
         let presence = tracker.observe(Duration::from_secs(second), true, false);
         assert_eq!(
@@ -88,8 +107,8 @@ mod tests {
     fn presence_without_leader_becomes_returning() {
         let mut tracker = PresenceTracker::new(Some(Duration::from_secs(60)));
         let seen = [(0, false), (1, true), (9, false), (60, false), (61, true)];
-        let presences =
-            seen.map(|(at, has_leader)| tracker.observe(Duration::from_secs(at), false, has_leader));
+        let presences = seen
+            .map(|(at, has_leader)| tracker.observe(Duration::from_secs(at), false, has_leader));
         let (returning, member) = (Presence::Returning, Presence::Member);
         assert_eq!(presences, [returning, member, member, returning, member]);
     }
@@ -103,15 +122,30 @@ mod tests {
             tracker.observe_log(Index(9), Some(Index(removed_at)));
             tracker.observe(Duration::from_secs(2), true, false)
         };
-        assert_eq!([8, 9].map(presence_after), [Presence::Returning, Presence::Left]);
+        assert_eq!(
+            [8, 9].map(presence_after),
+            [Presence::Returning, Presence::Left]
+        );
     }
 
     #[test]
     fn removed_node_returns_only_if_it_was_absent() {
         assert_eq!(removed_at(3, &[1, 2], Some(60)), Presence::Left);
-        assert_eq!(removed_at(3, &[], None), Presence::Returning, "the node was restarted");
-        assert_eq!(removed_at(70, &[1, 2], Some(60)), Presence::Returning, "the node was partitioned");
-        assert_eq!(removed_at(73, &[1, 70], Some(60)), Presence::Returning, "the node was paused");
+        assert_eq!(
+            removed_at(3, &[], None),
+            Presence::Returning,
+            "the node was restarted"
+        );
+        assert_eq!(
+            removed_at(70, &[1, 2], Some(60)),
+            Presence::Returning,
+            "the node was partitioned"
+        );
+        assert_eq!(
+            removed_at(73, &[1, 70], Some(60)),
+            Presence::Returning,
+            "the node was paused"
+        );
         assert_eq!(
             removed_at(91, &[1, 70, 90], Some(60)),
             Presence::Left,

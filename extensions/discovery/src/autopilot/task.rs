@@ -22,8 +22,12 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum lag, in log entries, of a learner that counts as caught up.
 const LAG_MAX: u64 = 1000;
 /// Durations of silence at which a warning about a suspected member is issued.
-const WARN_AFTER: [Duration; 4] =
-    [Duration::ZERO, Duration::from_secs(10), Duration::from_secs(60), Duration::from_secs(600)];
+const WARN_AFTER: [Duration; 4] = [
+    Duration::ZERO,
+    Duration::from_secs(10),
+    Duration::from_secs(60),
+    Duration::from_secs(600),
+];
 
 /// The task that feeds a node's status to the [`Autopilot`] and executes its steps.
 pub(crate) struct Task<S: StateMachine> {
@@ -47,7 +51,10 @@ impl<S: StateMachine> Task<S> {
         commands: mpsc::Sender<Command>,
         policy: Policy,
     ) -> Self {
-        let (autopilot, presence) = (Autopilot::new(policy), PresenceTracker::new(policy.replace_after));
+        let (autopilot, presence) = (
+            Autopilot::new(policy),
+            PresenceTracker::new(policy.replace_after),
+        );
         Self {
             node,
             machines,
@@ -111,14 +118,21 @@ impl<S: StateMachine> Task<S> {
     /// Passes address hints to the node, issues warnings, and executes a step on the leader. Returns `None` once the node has stopped.
     async fn poll(&mut self) -> Option<Command> {
         let status = Some(self.node.status()).filter(|status| status.stopped.is_none())?;
-        let has_leader =
-            status.role != Role::Candidate && status.leader.is_some_and(|it| is_connected(&status, it));
-        self.presence.observe_log(status.last, status.removed.map(|removal| removal.at));
-        let presence = self.presence.observe(self.began.elapsed(), status.removed.is_some(), has_leader);
+        let has_leader = status.role != Role::Candidate
+            && status.leader.is_some_and(|it| is_connected(&status, it));
+        self.presence
+            .observe_log(status.last, status.removed.map(|removal| removal.at));
+        let presence =
+            self.presence
+                .observe(self.began.elapsed(), status.removed.is_some(), has_leader);
         self.observe(&status, &status.membership);
-        self.autopilot.hints().for_each(|(node, address)| self.node.suggest_address(node, address));
-        self.conditions
-            .send_replace(self.debounce.lasting(self.began.elapsed(), self.autopilot.conditions()));
+        self.autopilot
+            .hints()
+            .for_each(|(node, address)| self.node.suggest_address(node, address));
+        self.conditions.send_replace(
+            self.debounce
+                .lasting(self.began.elapsed(), self.autopilot.conditions()),
+        );
         self.warn_about_suspects(&status.membership);
         if status.role == Role::Leader
             && !status.membership.is_joint()
@@ -135,38 +149,57 @@ impl<S: StateMachine> Task<S> {
 
     fn observe(&mut self, status: &Status, members: &Membership) {
         let member = |node: NodeId| {
-            let connection = status.connections.iter().find(|connection| connection.peer == node);
+            let connection = status
+                .connections
+                .iter()
+                .find(|connection| connection.peer == node);
             let progress = status.peers.iter().find(|progress| progress.peer == node);
-            let matched = progress.filter(|it| !it.needs_snapshot).map_or(Index::ZERO, |it| it.matched);
+            let matched = progress
+                .filter(|it| !it.needs_snapshot)
+                .map_or(Index::ZERO, |it| it.matched);
             Member {
                 node,
                 is_voter: members.is_voter(node),
                 is_local: node == status.node,
                 address: members.address(node).unwrap_or_default().to_owned(),
-                dialled: connection.map(|it| it.address.to_string()).unwrap_or_default(),
+                dialled: connection
+                    .map(|it| it.address.to_string())
+                    .unwrap_or_default(),
                 has_store: members.store(node).is_some(),
                 is_connected: is_connected(status, node),
-                is_caught_up: matched > Index::ZERO && status.commit.0.saturating_sub(matched.0) <= LAG_MAX,
+                is_caught_up: matched > Index::ZERO
+                    && status.commit.0.saturating_sub(matched.0) <= LAG_MAX,
             }
         };
         let machines = self.machines.borrow().clone();
-        self.autopilot.observe(self.began.elapsed(), members.members().map(member).collect(), machines);
+        self.autopilot.observe(
+            self.began.elapsed(),
+            members.members().map(member).collect(),
+            machines,
+        );
     }
 
     /// Issues a warning when a member becomes suspected, at each threshold of `WARN_AFTER`, and when the member recovers.
     fn warn_about_suspects(&mut self, members: &Membership) {
         self.warnings.retain(|node, _| members.contains(*node));
         let machines = self.machines.borrow();
-        let alive: BTreeSet<NodeId> =
-            machines.iter().filter(|it| it.is_alive()).filter_map(|it| it.node).collect();
+        let alive: BTreeSet<NodeId> = machines
+            .iter()
+            .filter(|it| it.is_alive())
+            .filter_map(|it| it.node)
+            .collect();
         // A machine that has lost its state file leaves a dead record with the same node ID.
-        for machine in
-            machines.iter().filter(|it| it.is_alive() || it.node.is_some_and(|node| !alive.contains(&node)))
+        for machine in machines
+            .iter()
+            .filter(|it| it.is_alive() || it.node.is_some_and(|node| !alive.contains(&node)))
         {
-            let Some(node) = machine.node.filter(|node| members.contains(*node)) else { continue };
+            let Some(node) = machine.node.filter(|node| members.contains(*node)) else {
+                continue;
+            };
             let Some(silence) = machine.suspected_for else {
                 if machine.is_alive() && self.warnings.remove(&node).is_some() {
-                    self.node.warn(format!("node {node} responds to gossip again"));
+                    self.node
+                        .warn(format!("node {node} responds to gossip again"));
                 }
                 continue;
             };
@@ -204,9 +237,13 @@ impl<S: StateMachine> Task<S> {
             self.observe(&status, &members);
             match self.autopilot.admit(request) {
                 Admission::Member(NodeId(node)) => {
-                    let peers =
-                        members.members().filter_map(|it| Some((it.0, members.address(it)?.to_owned())));
-                    return JoinOutcome::Added { node, peers: peers.collect() };
+                    let peers = members
+                        .members()
+                        .filter_map(|it| Some((it.0, members.address(it)?.to_owned())));
+                    return JoinOutcome::Added {
+                        node,
+                        peers: peers.collect(),
+                    };
                 }
                 Admission::Wait(reason) => return JoinOutcome::NotYet(reason),
                 Admission::After(step, reason) => {
@@ -222,7 +259,8 @@ impl<S: StateMachine> Task<S> {
         self.node.warn(format!("the autopilot {step}: {reason}"));
         let result = self.change(&step).await;
         if let Err(error) = &result {
-            self.node.warn(format!("the autopilot failed, and tries again: {error}"));
+            self.node
+                .warn(format!("the autopilot failed, and tries again: {error}"));
             self.autopilot.record_failure(self.began.elapsed(), step);
         }
         result
@@ -248,18 +286,30 @@ impl<S: StateMachine> Task<S> {
     ) -> Result<(), Error> {
         let members = self.node.members().await?;
         // The step follows from the node's status, which may not have shown the last change.
-        let is_current = promoted.iter().all(|node| members.learners().contains(node))
-            && demoted.iter().chain(removed).all(|node| members.voters().contains(node));
+        let is_current = promoted
+            .iter()
+            .all(|node| members.learners().contains(node))
+            && demoted
+                .iter()
+                .chain(removed)
+                .all(|node| members.voters().contains(node));
         if !is_current || members.is_joint() {
-            return Err(Error::Refused { reason: "the membership has changed meanwhile".to_owned() });
+            return Err(Error::Refused {
+                reason: "the membership has changed meanwhile".to_owned(),
+            });
         }
-        let (voters, learners): (Vec<_>, Vec<_>) =
-            members.members().filter(|node| !removed.contains(node)).partition(|node| {
+        let (voters, learners): (Vec<_>, Vec<_>) = members
+            .members()
+            .filter(|node| !removed.contains(node))
+            .partition(|node| {
                 promoted.contains(node) || (members.is_voter(*node) && !demoted.contains(node))
             });
-        let changed = Membership::new(voters, [], learners)
-            .map_err(|error| Error::Refused { reason: error.to_string() })?;
-        self.node.change_membership(changed.with_member_info_of(&members)).await
+        let changed = Membership::new(voters, [], learners).map_err(|error| Error::Refused {
+            reason: error.to_string(),
+        })?;
+        self.node
+            .change_membership(changed.with_member_info_of(&members))
+            .await
     }
 }
 
@@ -268,15 +318,22 @@ pub(crate) fn report_conditions<S: StateMachine, D>(
     node: &Node<S, D>,
     conditions: watch::Receiver<Vec<Condition>>,
 ) -> HealthCheckGuard {
-    node.add_health_check(move |findings| findings.conditions.extend_from_slice(&conditions.borrow()))
+    node.add_health_check(move |findings| {
+        findings.conditions.extend_from_slice(&conditions.borrow())
+    })
 }
 
 pub(crate) fn is_connected(status: &Status, node: NodeId) -> bool {
     node == status.node
-        || status.connections.iter().any(|it| it.peer == node && it.reach == ConnectionState::Open)
+        || status
+            .connections
+            .iter()
+            .any(|it| it.peer == node && it.reach == ConnectionState::Open)
 }
 
 /// Returns true if the node is connected to a quorum of the voters.
 pub(crate) fn reaches_quorum(status: &Status) -> bool {
-    status.membership.quorum_holds(|node| is_connected(status, node))
+    status
+        .membership
+        .quorum_holds(|node| is_connected(status, node))
 }

@@ -4,7 +4,11 @@ use super::*;
 use crate::machine::MachineId;
 
 const AFTER: Duration = Duration::from_secs(60);
-const POLICY: Policy = Policy { voters: 3, replace_after: Some(AFTER), follows_moves: true };
+const POLICY: Policy = Policy {
+    voters: 3,
+    replace_after: Some(AFTER),
+    follows_moves: true,
+};
 
 fn address(host: u64) -> String {
     format!("10.0.0.{host}:7000")
@@ -45,29 +49,47 @@ fn members(disconnected: &[u64]) -> Vec<Member> {
 fn observed(time: Duration, policy: Policy, members: &[Member], machines: &[Machine]) -> Autopilot {
     let mut autopilot = Autopilot::new(policy);
     for second in 0..=time.as_secs() {
-        autopilot.observe(Duration::from_secs(second), members.to_vec(), machines.to_vec());
+        autopilot.observe(
+            Duration::from_secs(second),
+            members.to_vec(),
+            machines.to_vec(),
+        );
     }
     autopilot
 }
 
 fn step(members: &[Member], machines: &[Machine]) -> Option<Step> {
-    observed(AFTER, POLICY, members, machines).next_step().map(|(step, _)| step)
+    observed(AFTER, POLICY, members, machines)
+        .next_step()
+        .map(|(step, _)| step)
 }
 
 #[test]
 fn hints_list_gossiped_addresses_of_disconnected_members() {
-    let machines =
-        [machine(1, 7, None), machine(2, 8, None), machine(3, 9, Some(AFTER)), machine(5, 5, None)];
+    let machines = [
+        machine(1, 7, None),
+        machine(2, 8, None),
+        machine(3, 9, Some(AFTER)),
+        machine(5, 5, None),
+    ];
     let autopilot = observed(Duration::ZERO, POLICY, &members(&[2, 3]), &machines);
     assert!(autopilot.hints().eq([(NodeId(2), &*address(8))]));
 }
 
 #[test]
 fn connected_member_without_gossip_is_reported() {
-    let machines = [machine(1, 1, None), machine(2, 2, Some(AFTER)), machine(4, 4, Some(BACKOFF))];
+    let machines = [
+        machine(1, 1, None),
+        machine(2, 2, Some(AFTER)),
+        machine(4, 4, Some(BACKOFF)),
+    ];
     let causes = |disconnected| {
-        let conditions = observed(Duration::ZERO, POLICY, &members(disconnected), &machines).conditions();
-        conditions.into_iter().map(|condition| condition.cause).collect::<Vec<_>>()
+        let conditions =
+            observed(Duration::ZERO, POLICY, &members(disconnected), &machines).conditions();
+        conditions
+            .into_iter()
+            .map(|condition| condition.cause)
+            .collect::<Vec<_>>()
     };
     let expected = "TCP connects, but gossip (UDP) gets no response from node 2 at 10.0.0.2:7000, node 3 at 10.0.0.3:7000";
     assert_eq!(causes(&[]), [expected]);
@@ -76,24 +98,58 @@ fn connected_member_without_gossip_is_reported() {
 
 #[test]
 fn dead_voter_is_replaced_only_if_enabled_and_majority_connected() {
-    let (dead, replaced) = ([machine(3, 3, Some(AFTER))], Step::Replace { dead: NodeId(3), by: NodeId(4) });
+    let (dead, replaced) = (
+        [machine(3, 3, Some(AFTER))],
+        Step::Replace {
+            dead: NodeId(3),
+            by: NodeId(4),
+        },
+    );
     assert_eq!(step(&members(&[3]), &dead), Some(replaced.clone()));
-    assert_eq!(step(&members(&[3]), &[]), Some(replaced), "gossip has dropped the record");
-    let never = Policy { replace_after: None, ..POLICY };
-    assert_eq!(observed(AFTER, never, &members(&[3]), &dead).next_step(), None);
+    assert_eq!(
+        step(&members(&[3]), &[]),
+        Some(replaced),
+        "gossip has dropped the record"
+    );
+    let never = Policy {
+        replace_after: None,
+        ..POLICY
+    };
+    assert_eq!(
+        observed(AFTER, never, &members(&[3]), &dead).next_step(),
+        None
+    );
     assert_eq!(
         observed(AFTER / 2, POLICY, &members(&[3]), &dead).next_step(),
         None,
         "the member has not been disconnected for long enough"
     );
-    assert_eq!(step(&members(&[3]), &[machine(3, 3, Some(AFTER / 2))]), None);
-    assert_eq!(step(&members(&[3]), &[machine(3, 3, None)]), None, "gossip reports the member as alive");
+    assert_eq!(
+        step(&members(&[3]), &[machine(3, 3, Some(AFTER / 2))]),
+        None
+    );
+    assert_eq!(
+        step(&members(&[3]), &[machine(3, 3, None)]),
+        None,
+        "gossip reports the member as alive"
+    );
     assert_eq!(step(&members(&[]), &dead), None, "the member is connected");
-    assert_eq!(step(&members(&[2, 3]), &dead), None, "the majority looks dead");
+    assert_eq!(
+        step(&members(&[2, 3]), &dead),
+        None,
+        "the majority looks dead"
+    );
     let mut lags = members(&[3]);
     lags[3].is_caught_up = false;
-    assert_eq!(step(&lags, &dead), None, "no learner has caught up to replace the dead voter");
-    assert_eq!(step(&members(&[4]), &[]), Some(Step::Remove { dead: NodeId(4) }));
+    assert_eq!(
+        step(&lags, &dead),
+        None,
+        "no learner has caught up to replace the dead voter"
+    );
+    assert_eq!(
+        step(&members(&[4]), &[]),
+        Some(Step::Remove { dead: NodeId(4) })
+    );
 }
 
 #[test]
@@ -117,10 +173,18 @@ fn failed_step_does_not_block_other_steps() {
 
 #[test]
 fn admit_is_idempotent_and_displaces_no_live_member() {
-    let request =
-        |host| JoinRequest { machine: MachineId(99), node: None, address: address(host), last_node: 5 };
-    let admit = |members: &[Member], host| observed(AFTER, POLICY, members, &[]).admit(&request(host));
-    let added = Step::Add { node: NodeId(6), address: address(9) };
+    let request = |host| JoinRequest {
+        machine: MachineId(99),
+        node: None,
+        address: address(host),
+        last_node: 5,
+    };
+    let admit =
+        |members: &[Member], host| observed(AFTER, POLICY, members, &[]).admit(&request(host));
+    let added = Step::Add {
+        node: NodeId(6),
+        address: address(9),
+    };
     assert!(matches!(admit(&members(&[]), 9), Admission::After(step, _) if step == added));
     let mut never_started = members(&[4]);
     never_started[3].has_store = false;
@@ -128,5 +192,8 @@ fn admit_is_idempotent_and_displaces_no_live_member() {
     assert!(
         matches!(admit(&members(&[]), 3), Admission::Wait(reason) if reason.contains("address of node 3"))
     );
-    assert!(matches!(admit(&members(&[3]), 3), Admission::After(Step::Remove { dead: NodeId(3) }, _)));
+    assert!(matches!(
+        admit(&members(&[3]), 3),
+        Admission::After(Step::Remove { dead: NodeId(3) }, _)
+    ));
 }

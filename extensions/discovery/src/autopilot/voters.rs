@@ -12,7 +12,10 @@ type Planned = (Step, String);
 impl Autopilot {
     /// Returns the profile of a member's machine. If several machines have had the node, a live machine takes precedence.
     fn profile(&self, member: &Member) -> Option<&Profile> {
-        self.machines_of(member.node).max_by_key(|it| (it.is_alive(), it.started_at))?.profile.as_deref()
+        self.machines_of(member.node)
+            .max_by_key(|it| (it.is_alive(), it.started_at))?
+            .profile
+            .as_deref()
     }
 
     fn zone(&self, member: &Member) -> Option<&str> {
@@ -28,13 +31,18 @@ impl Autopilot {
     }
 
     fn zones_without(&self, outgoing: Option<&Member>) -> Zones<'_> {
-        Zones::of(self.voters().filter(|voter| Some(*voter) != outgoing).map(|voter| self.zone(voter)))
+        Zones::of(
+            self.voters()
+                .filter(|voter| Some(*voter) != outgoing)
+                .map(|voter| self.zone(voter)),
+        )
     }
 
     /// Returns the learners that can take a vote, or the vote of `outgoing`. Learners in zones with few voters come first.
     pub(super) fn standbys(&self, outgoing: Option<&Member>) -> Vec<&Member> {
-        let is_ready =
-            |it: &&Member| !it.is_voter && it.is_connected && it.is_caught_up && self.departure(it).is_none();
+        let is_ready = |it: &&Member| {
+            !it.is_voter && it.is_connected && it.is_caught_up && self.departure(it).is_none()
+        };
         let mut standbys: Vec<&Member> = self.members.iter().filter(is_ready).collect();
         let zones = self.zones_without(outgoing);
         standbys.sort_by_key(|standby| zones.count(self.zone(standby)));
@@ -42,30 +50,50 @@ impl Autopilot {
     }
 
     fn connected_profiles(&self) -> impl Iterator<Item = Option<&Profile>> {
-        self.members.iter().filter(|member| member.is_connected).map(|member| self.profile(member))
+        self.members
+            .iter()
+            .filter(|member| member.is_connected)
+            .map(|member| self.profile(member))
     }
 
     /// Returns the highest target of any connected member, so that the result does not depend on which member leads.
     fn voters_wanted(&self) -> usize {
-        self.connected_profiles().flatten().map(|profile| profile.voters).fold(self.policy.voters, usize::max)
+        self.connected_profiles()
+            .flatten()
+            .map(|profile| profile.voters)
+            .fold(self.policy.voters, usize::max)
     }
 
     pub(super) fn promotions(&self) -> Vec<Planned> {
         let (voters, wanted) = (self.voters().count(), self.voters_wanted());
-        let standbys = if voters < wanted { self.standbys(None) } else { Vec::new() };
+        let standbys = if voters < wanted {
+            self.standbys(None)
+        } else {
+            Vec::new()
+        };
         standbys
             .into_iter()
-            .map(|it| (Step::Promote { node: it.node }, count_reason(voters, wanted)))
+            .map(|it| {
+                (
+                    Step::Promote { node: it.node },
+                    count_reason(voters, wanted),
+                )
+            })
             .collect()
     }
 
     /// Returns the swaps that move the vote of a stopping machine to a standby. Machines that have already exited come first.
     pub(super) fn handovers(&self) -> Vec<Planned> {
-        let mut stopping: Vec<&Member> =
-            self.voters().filter(|voter| self.departure(voter).is_some()).collect();
+        let mut stopping: Vec<&Member> = self
+            .voters()
+            .filter(|voter| self.departure(voter).is_some())
+            .collect();
         stopping.sort_by_key(|voter| voter.is_connected);
         let swaps = stopping.into_iter().flat_map(|voter| {
-            let swap = |by: &Member| Step::Swap { voter: voter.node, by: by.node };
+            let swap = |by: &Member| Step::Swap {
+                voter: voter.node,
+                by: by.node,
+            };
             self.standbys(Some(voter))
                 .into_iter()
                 .map(move |by| (swap(by), format!("node {} stops", voter.node)))
@@ -77,16 +105,29 @@ impl Autopilot {
     /// the fault tolerance.
     pub(super) fn demotion(&self) -> Option<Planned> {
         let (voters, wanted) = (self.voters().count(), self.voters_wanted());
-        if voters <= wanted || !self.connected_profiles().all(|profile| profile.is_some_and(|it| it.demotes))
+        if voters <= wanted
+            || !self
+                .connected_profiles()
+                .all(|profile| profile.is_some_and(|it| it.demotes))
         {
             return None;
         }
         let zones = self.zones_without(None);
         let value = |it: &&Member| {
             let is_fit = it.is_connected && it.is_caught_up && self.departure(it).is_none();
-            (is_fit || it.is_local, Reverse(zones.count(self.zone(it))), it.is_local, Reverse(it.node))
+            (
+                is_fit || it.is_local,
+                Reverse(zones.count(self.zone(it))),
+                it.is_local,
+                Reverse(it.node),
+            )
         };
-        Some((Step::Demote { node: self.voters().min_by_key(value)?.node }, count_reason(voters, wanted)))
+        Some((
+            Step::Demote {
+                node: self.voters().min_by_key(value)?.node,
+            },
+            count_reason(voters, wanted),
+        ))
     }
 
     /// Returns a swap that takes a vote from a zone whose failure would stop the cluster. Each swap makes the zones more even, so the swaps end.
@@ -96,11 +137,26 @@ impl Autopilot {
         }
         let (zones, voters) = (self.zones_without(None), self.voters().count());
         let count = |member: &Member| zones.count(self.zone(member));
-        let voter = self.voters().filter(|voter| !voter.is_local).max_by_key(|voter| count(voter))?;
-        let by = self.standbys(None).into_iter().find(|standby| self.zone(standby).is_some())?;
-        let reason = format!("zone {:?} has {} of the {voters} voters", self.zone(voter)?, count(voter));
-        (count(voter) * 2 >= voters && count(by) + 1 < count(voter))
-            .then_some((Step::Swap { voter: voter.node, by: by.node }, reason))
+        let voter = self
+            .voters()
+            .filter(|voter| !voter.is_local)
+            .max_by_key(|voter| count(voter))?;
+        let by = self
+            .standbys(None)
+            .into_iter()
+            .find(|standby| self.zone(standby).is_some())?;
+        let reason = format!(
+            "zone {:?} has {} of the {voters} voters",
+            self.zone(voter)?,
+            count(voter)
+        );
+        (count(voter) * 2 >= voters && count(by) + 1 < count(voter)).then_some((
+            Step::Swap {
+                voter: voter.node,
+                by: by.node,
+            },
+            reason,
+        ))
     }
 }
 

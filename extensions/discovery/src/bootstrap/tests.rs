@@ -28,7 +28,15 @@ const STEP: Duration = Duration::from_millis(10);
 
 impl Simulation {
     fn new(seed: u64, machines: usize, expected: usize) -> Self {
-        let new = |machine| Bootstrap::new(MachineId(machine), expected, expected, Vote::default(), None);
+        let new = |machine| {
+            Bootstrap::new(
+                MachineId(machine),
+                expected,
+                expected,
+                Vote::default(),
+                None,
+            )
+        };
         let mut rng = StdRng::seed_from_u64(seed);
         let machines = (0..machines as u64).map(|at| Simulated {
             bootstrap: new(at),
@@ -36,12 +44,21 @@ impl Simulation {
             saved: Default::default(),
         });
         let machines = machines.collect();
-        Self { rng, expected, machines, in_flight: Vec::new(), now: Duration::ZERO, delay: Duration::ZERO }
+        Self {
+            rng,
+            expected,
+            machines,
+            in_flight: Vec::new(),
+            now: Duration::ZERO,
+            delay: Duration::ZERO,
+        }
     }
 
     /// Returns a gossip view of the machines for which `is_visible` is true, with the machines in `seeds` as seeds.
     fn view(&self, is_visible: impl Fn(u64) -> bool, seeds: &[u64]) -> View {
-        let seen: Vec<u64> = (0..self.machines.len() as u64).filter(|machine| is_visible(*machine)).collect();
+        let seen: Vec<u64> = (0..self.machines.len() as u64)
+            .filter(|machine| is_visible(*machine))
+            .collect();
         let candidate = |machine: &u64| Candidate {
             started_at: self.machines[*machine as usize].started_at,
             machine: MachineId(*machine),
@@ -50,23 +67,38 @@ impl Simulation {
         };
         let candidates = seen.iter().map(candidate).collect();
         let names: Vec<&[u64]> = seeds.chunks(1).collect();
-        View { candidates, seeds: crate::seeds::tests::seeds(&names, |machine| seen.contains(&machine)) }
+        View {
+            candidates,
+            seeds: crate::seeds::tests::seeds(&names, |machine| seen.contains(&machine)),
+        }
     }
 
     fn restart(&mut self, at: usize) {
         let (vote, decided) = self.machines[at].saved.clone();
-        self.machines[at].bootstrap =
-            Bootstrap::new(MachineId(at as u64), self.expected, self.expected, vote, decided);
+        self.machines[at].bootstrap = Bootstrap::new(
+            MachineId(at as u64),
+            self.expected,
+            self.expected,
+            vote,
+            decided,
+        );
     }
 
     fn send(&mut self, from: usize, outbox: Outbox, loss: f64) {
-        let Simulated { bootstrap, saved, .. } = &mut self.machines[from];
+        let Simulated {
+            bootstrap, saved, ..
+        } = &mut self.machines[from];
         *saved = (bootstrap.vote().clone(), bootstrap.decided().cloned());
         for (to, message) in outbox {
             for _ in 0..=usize::from(self.rng.random_bool(0.1)) {
                 if !self.rng.random_bool(loss) {
                     let late = self.delay + Duration::from_millis(self.rng.random_range(1..400));
-                    self.in_flight.push((self.now + late, MachineId(from as u64), to, message.clone()));
+                    self.in_flight.push((
+                        self.now + late,
+                        MachineId(from as u64),
+                        to,
+                        message.clone(),
+                    ));
                 }
             }
         }
@@ -83,21 +115,26 @@ impl Simulation {
                 }
                 let is_view_wrong = self.rng.random_bool(faults);
                 let hidden = self.rng.random_range(0..self.machines.len() as u64);
-                let seen =
-                    |machine| side(machine) == side(at as u64) && (!is_view_wrong || machine != hidden);
+                let seen = |machine| {
+                    side(machine) == side(at as u64) && (!is_view_wrong || machine != hidden)
+                };
                 let (view, random) = (self.view(seen, seeds), self.rng.random());
                 let outbox = self.machines[at].bootstrap.tick(self.now, &view, random);
                 self.send(at, outbox, faults);
             }
-            let (due, later) =
-                std::mem::take(&mut self.in_flight).into_iter().partition(|(at, ..)| *at <= self.now);
+            let (due, later) = std::mem::take(&mut self.in_flight)
+                .into_iter()
+                .partition(|(at, ..)| *at <= self.now);
             self.in_flight = later;
             let due: Vec<(Duration, MachineId, MachineId, Message)> = due;
-            for (_, from, to, message) in
-                due.into_iter().filter(|(_, from, to, _)| side(from.0) == side(to.0))
+            for (_, from, to, message) in due
+                .into_iter()
+                .filter(|(_, from, to, _)| side(from.0) == side(to.0))
             {
                 let random = self.rng.random();
-                let outbox = self.machines[to.0 as usize].bootstrap.receive(from, message, random);
+                let outbox = self.machines[to.0 as usize]
+                    .bootstrap
+                    .receive(from, message, random);
                 self.send(to.0 as usize, outbox, faults);
             }
         }
@@ -105,8 +142,11 @@ impl Simulation {
 
     /// Returns the distinct decided values.
     fn clusters(&self) -> Vec<&InitialMembers> {
-        let mut clusters: Vec<_> =
-            self.machines.iter().filter_map(|machine| machine.bootstrap.decided()).collect();
+        let mut clusters: Vec<_> = self
+            .machines
+            .iter()
+            .filter_map(|machine| machine.bootstrap.decided())
+            .collect();
         clusters.sort_by_key(|members| members.cluster);
         clusters.dedup();
         clusters
@@ -121,8 +161,17 @@ fn bootstrap_under_faults_decides_one_cluster() {
         let seeds = [0, 1, 2];
         for _ in 0..4 {
             let cut = simulation.rng.random_range(0..machines as u64);
-            simulation.run(Duration::from_secs(1), &seeds, |machine| usize::from(machine < cut), 0.2);
-            assert!(simulation.clusters().len() <= 1, "seed {seed}: {:?}", simulation.clusters());
+            simulation.run(
+                Duration::from_secs(1),
+                &seeds,
+                |machine| usize::from(machine < cut),
+                0.2,
+            );
+            assert!(
+                simulation.clusters().len() <= 1,
+                "seed {seed}: {:?}",
+                simulation.clusters()
+            );
         }
         simulation.run(Duration::from_secs(20), &seeds, |_| 0, 0.0);
         let clusters = simulation.clusters();
@@ -135,9 +184,22 @@ fn bootstrap_under_faults_decides_one_cluster() {
 fn bootstrap_partitioned_decides_only_on_side_with_seed_majority() {
     for seed in 0..20 {
         let mut simulation = Simulation::new(seed, 6, 3);
-        simulation.run(Duration::from_secs(10), &[0, 1, 5], |machine| usize::from(machine < 3), 0.0);
-        assert_eq!(simulation.clusters().len(), 1, "only the side with 2 of the 3 seeds decides");
-        assert!(simulation.machines[3..].iter().all(|machine| machine.bootstrap.decided().is_none()));
+        simulation.run(
+            Duration::from_secs(10),
+            &[0, 1, 5],
+            |machine| usize::from(machine < 3),
+            0.0,
+        );
+        assert_eq!(
+            simulation.clusters().len(),
+            1,
+            "only the side with 2 of the 3 seeds decides"
+        );
+        assert!(
+            simulation.machines[3..]
+                .iter()
+                .all(|machine| machine.bootstrap.decided().is_none())
+        );
     }
 }
 
@@ -146,14 +208,24 @@ fn simulation_with_disjoint_quorums_detects_two_clusters() {
     let cluster_count = |seed| {
         let mut simulation = Simulation::new(seed, 6, 3);
         // An empty seed list.
-        simulation.run(Duration::from_secs(5), &[], |machine| usize::from(machine < 3), 0.0);
+        simulation.run(
+            Duration::from_secs(5),
+            &[],
+            |machine| usize::from(machine < 3),
+            0.0,
+        );
         simulation.clusters().len()
     };
     assert_eq!(cluster_count(1), 0, "an empty seed list has no majority");
     let mut simulation = Simulation::new(1, 6, 3);
     for half in [0, 1] {
         let seeds = if half == 0 { [3] } else { [0] };
-        simulation.run(Duration::from_secs(5), &seeds, |machine| usize::from(machine < 3), 0.0);
+        simulation.run(
+            Duration::from_secs(5),
+            &seeds,
+            |machine| usize::from(machine < 3),
+            0.0,
+        );
     }
     assert_eq!(
         simulation.clusters().len(),
@@ -173,7 +245,10 @@ fn bootstrap_with_high_latency_completes() {
 #[test]
 fn acceptor_restarted_keeps_its_promise() {
     let mut machine = Bootstrap::new(MachineId(1), 3, 5, Vote::default(), None);
-    let ballot = |round| Ballot { round, machine: MachineId(2) };
+    let ballot = |round| Ballot {
+        round,
+        machine: MachineId(2),
+    };
     assert_eq!(
         machine.receive(MachineId(2), Message::Prepare(ballot(5)), 0),
         [(MachineId(2), Message::Promise(ballot(5), None))]
@@ -181,9 +256,16 @@ fn acceptor_restarted_keeps_its_promise() {
     let vote = machine.vote().clone();
     let mut restarted = Bootstrap::new(MachineId(1), 3, 5, vote, None);
     let outdated = [(MachineId(3), Message::Outdated(ballot(5)))];
-    assert_eq!(restarted.receive(MachineId(3), Message::Prepare(ballot(4)), 0), outdated);
     assert_eq!(
-        restarted.receive(MachineId(3), Message::Accept(ballot(4), InitialMembers::default()), 0),
+        restarted.receive(MachineId(3), Message::Prepare(ballot(4)), 0),
+        outdated
+    );
+    assert_eq!(
+        restarted.receive(
+            MachineId(3),
+            Message::Accept(ballot(4), InitialMembers::default()),
+            0
+        ),
         outdated
     );
 }

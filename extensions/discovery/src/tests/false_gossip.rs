@@ -51,18 +51,29 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
     let peers: Vec<_> = (1..=4).map(|id| (id, network.address(id))).collect();
     let setup = ClusterSetup::<Raft>::new("gossip", 1..=3).on_files();
     let setup = setup.transports(move |id| network.listen(id).with_peers(id, &peers));
-    let mut nodes: Vec<_> = (1..=4).map(|id| setup.start_node(id, <Jobs>::default())).collect();
+    let mut nodes: Vec<_> = (1..=4)
+        .map(|id| setup.start_node(id, <Jobs>::default()))
+        .collect();
     let assigned = watch::Sender::new(Ok(true));
     while nodes[0].add_learner(4, &addresses[3]).await.is_err() {}
     let ((gossip_sender, gossip_receiver), (commands, mut command_receiver)) =
         (watch::channel(Vec::new()), mpsc::channel(8));
     tokio::spawn(async move { while command_receiver.recv().await.is_some() {} });
-    let policy = Policy { voters: 3, replace_after: Some(Duration::from_secs(1)), follows_moves: true };
+    let policy = Policy {
+        voters: 3,
+        replace_after: Some(Duration::from_secs(1)),
+        follows_moves: true,
+    };
     let follow = |node: &Node<Jobs>| {
         let (requests, request_receiver) = mpsc::channel(8);
         tokio::spawn(
-            Task::new(node.of_any_engine(), gossip_receiver.clone(), commands.clone(), policy)
-                .run(request_receiver, assigned.subscribe()),
+            Task::new(
+                node.of_any_engine(),
+                gossip_receiver.clone(),
+                commands.clone(),
+                policy,
+            )
+            .run(request_receiver, assigned.subscribe()),
         );
         requests
     };
@@ -72,9 +83,16 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
     let (mut acknowledged, mut leaders) = (Vec::new(), BTreeMap::new());
     for round in 0..150 {
         gossip_sender.send_replace(false_gossip(&mut rng, &addresses));
-        let (node, address) = (rng.random_bool(0.5).then(|| rng.random_range(1..6)), rng.random_range(0..6));
-        let request =
-            JoinRequest { machine: MachineId(9), node, address: addresses[address].clone(), last_node: 0 };
+        let (node, address) = (
+            rng.random_bool(0.5).then(|| rng.random_range(1..6)),
+            rng.random_range(0..6),
+        );
+        let request = JoinRequest {
+            machine: MachineId(9),
+            node,
+            address: addresses[address].clone(),
+            last_node: 0,
+        };
         let _ = requests[round % 4].try_send((([127, 0, 0, 1], 9).into(), request));
         // Stop a node for a while, so that false gossip about it can affect the autopilot.
         let stopped_index = round / 50;
@@ -88,28 +106,52 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
         if let Ok(Ok((len, _))) = timeout(Duration::from_millis(100), write).await {
             acknowledged.push((len - 1, round as u64));
         }
-        for status in
-            nodes.iter().map(Node::status).filter(|it| it.role == Role::Leader && it.stopped.is_none())
+        for status in nodes
+            .iter()
+            .map(Node::status)
+            .filter(|it| it.role == Role::Leader && it.stopped.is_none())
         {
-            assert_eq!(*leaders.entry(status.generation.round).or_insert(status.node), status.node);
+            assert_eq!(
+                *leaders
+                    .entry(status.generation.round)
+                    .or_insert(status.node),
+                status.node
+            );
         }
         sleep(Duration::from_millis(40)).await;
     }
     gossip_sender.send_replace(Vec::new());
     let mut readers = nodes.iter().cycle();
-    let read = async || readers.next().unwrap().read(|jobs| jobs.numbers.clone()).await;
+    let read = async || {
+        readers
+            .next()
+            .unwrap()
+            .read(|jobs| jobs.numbers.clone())
+            .await
+    };
     let history = eventually("a read at any node", read).await;
-    assert!(!acknowledged.is_empty() && acknowledged.iter().all(|(at, command)| history[*at] == *command));
+    assert!(
+        !acknowledged.is_empty()
+            && acknowledged
+                .iter()
+                .all(|(at, command)| history[*at] == *command)
+    );
     for node in &nodes {
         let level = quorate::ReadLevel::AtLeast(quorate::machine::Index::ZERO);
         let Ok(local_history) = node.read_at(level, |history| history.numbers.clone()).await else {
             continue;
         };
         assert!(
-            local_history.iter().zip(&history).all(|(local_history, agreed)| local_history == agreed),
+            local_history
+                .iter()
+                .zip(&history)
+                .all(|(local_history, agreed)| local_history == agreed),
             "replicas diverged: {local_history:?}, {history:?}"
         );
     }
     let warnings: Vec<String> = nodes.iter().flat_map(|node| node.status().notes).collect();
-    assert!(warnings.iter().any(|note| note.contains("suspected")), "no node has received the false gossip");
+    assert!(
+        warnings.iter().any(|note| note.contains("suspected")),
+        "no node has received the false gossip"
+    );
 }

@@ -19,11 +19,19 @@ fn corrupted_datagram_causes_no_panic() {
         network.run(Duration::from_secs(2));
         // The targets are machine 0, which has an assignment, and machine 4, which has none.
         network.start(4, None);
-        let Network { mut rng, mut processes, traffic: Some(traffic), now, .. } = network else {
+        let Network {
+            mut rng,
+            mut processes,
+            traffic: Some(traffic),
+            now,
+            ..
+        } = network
+        else {
             unreachable!()
         };
         for tick in 0..1000 {
-            let mut bytes = postcard::to_stdvec(&traffic[rng.random_range(0..traffic.len())]).unwrap();
+            let mut bytes =
+                postcard::to_stdvec(&traffic[rng.random_range(0..traffic.len())]).unwrap();
             let at = rng.random_range(0..bytes.len());
             match rng.random_range(0..4) {
                 0 => bytes[at] = rng.random(),
@@ -32,13 +40,17 @@ fn corrupted_datagram_causes_no_panic() {
                 // Replace a byte with the varint of `u64::MAX`.
                 _ => drop(bytes.splice(at..=at, [0xff; 9].into_iter().chain([1]))),
             }
-            let Ok(datagram) = postcard::from_bytes::<Datagram>(&bytes) else { continue };
+            let Ok(datagram) = postcard::from_bytes::<Datagram>(&bytes) else {
+                continue;
+            };
             decoded += 1;
             let process = processes.get_mut(&[0, 4][tick % 2]).unwrap();
             let now = process.clock(now + Duration::from_millis(10 * tick as u64));
             process.agent.receive(now, endpoint(1), datagram);
             process.agent.advance(now);
-            process.autopilot.observe(now, Vec::new(), process.agent.gossip().machines());
+            process
+                .autopilot
+                .observe(now, Vec::new(), process.agent.gossip().machines());
             process
                 .agent
                 .take_requests()

@@ -80,7 +80,11 @@ impl Network {
             now: Duration::ZERO,
             processes: BTreeMap::new(),
             log: Log::default(),
-            policy: Policy { voters: expected.min(VOTERS_MAX), replace_after, follows_moves: true },
+            policy: Policy {
+                voters: expected.min(VOTERS_MAX),
+                replace_after,
+                follows_moves: true,
+            },
             delay_max: Duration::from_millis(10),
             traffic: None,
             profile: Profile::new(expected, expected.min(VOTERS_MAX)),
@@ -96,16 +100,30 @@ impl Network {
 
     /// Starts a machine with its own settings.
     pub(super) fn start_with(&mut self, at: usize, state: Option<State>, profile: Profile) {
-        let policy = Policy { voters: profile.voters, ..self.policy };
-        let state =
-            state.unwrap_or_else(|| State { machine: MachineId(self.rng.random()), ..State::default() });
+        let policy = Policy {
+            voters: profile.voters,
+            ..self.policy
+        };
+        let state = state.unwrap_or_else(|| State {
+            machine: MachineId(self.rng.random()),
+            ..State::default()
+        });
         // Wall clocks are off by up to an hour.
         let started_at = self.now.as_millis() as u64 + self.rng.random_range(0..3_600_000);
-        let location = Location { endpoint: endpoint(at), address: endpoint(at).to_string(), started_at };
+        let location = Location {
+            endpoint: endpoint(at),
+            address: endpoint(at).to_string(),
+            started_at,
+        };
         let mut seeds = Seeds::new(SEEDS);
         (0..SEEDS).for_each(|seed| seeds.resolve(seed, vec![endpoint(seed)]));
-        let (state, rng) =
-            (State { start: state.start + 1, ..state }, StdRng::seed_from_u64(self.rng.random()));
+        let (state, rng) = (
+            State {
+                start: state.start + 1,
+                ..state
+            },
+            StdRng::seed_from_u64(self.rng.random()),
+        );
         let process = Process {
             agent: Agent::new(state, location, seeds, profile, policy, rng),
             autopilot: Autopilot::new(policy),
@@ -117,7 +135,10 @@ impl Network {
             rate: 1.0 + self.rng.random_range(-DRIFT..DRIFT),
             wakes_at: self.now,
         };
-        assert!(self.processes.insert(at, process).is_none(), "two machines at one address");
+        assert!(
+            self.processes.insert(at, process).is_none(),
+            "two machines at one address"
+        );
     }
 
     /// Kills a machine, and returns its saved state.
@@ -137,8 +158,15 @@ impl Network {
     ) -> Option<Duration> {
         let (began, end) = (self.now, self.now + time_max);
         while !condition(self) {
-            let arrives_at = self.in_flight.first_key_value().map_or(Duration::MAX, |((at, _), _)| *at);
-            let due = self.processes.iter().map(|(at, it)| (it.wakes_at.min(it.polls_at), *at)).min();
+            let arrives_at = self
+                .in_flight
+                .first_key_value()
+                .map_or(Duration::MAX, |((at, _), _)| *at);
+            let due = self
+                .processes
+                .iter()
+                .map(|(at, it)| (it.wakes_at.min(it.polls_at), *at))
+                .min();
             let (due_at, at) = due.unwrap_or((Duration::MAX, 0));
             self.now = self.now.max(arrives_at.min(due_at).min(end));
             if self.now == end {
@@ -156,15 +184,26 @@ impl Network {
     fn deliver(&mut self) {
         let (_, (from, to, datagram)) = self.in_flight.pop_first().unwrap();
         let side = self.processes.get(&from).map(|sender| sender.side);
-        let Some(process) = self.processes.get_mut(&to).filter(|it| side.is_none_or(|side| side == it.side))
+        let Some(process) = self
+            .processes
+            .get_mut(&to)
+            .filter(|it| side.is_none_or(|side| side == it.side))
         else {
             return;
         };
-        self.traffic.iter_mut().for_each(|traffic| traffic.push(datagram.clone()));
-        process.agent.receive(process.clock(self.now), endpoint(from), datagram);
+        self.traffic
+            .iter_mut()
+            .for_each(|traffic| traffic.push(datagram.clone()));
+        process
+            .agent
+            .receive(process.clock(self.now), endpoint(from), datagram);
         for (requester, request) in process.agent.take_requests() {
             let outcome = self.admit(to, &request);
-            self.processes.get_mut(&to).unwrap().agent.respond(requester, request.machine, outcome);
+            self.processes
+                .get_mut(&to)
+                .unwrap()
+                .agent
+                .respond(requester, request.machine, outcome);
         }
         self.send(to);
     }
@@ -182,14 +221,18 @@ impl Network {
     pub(super) fn send(&mut self, from: usize) {
         let process = self.processes.get_mut(&from).unwrap();
         let rounding = Duration::from_micros(1);
-        process.wakes_at = process.started + process.agent.wakes_at().div_f64(process.rate) + rounding;
+        process.wakes_at =
+            process.started + process.agent.wakes_at().div_f64(process.rate) + rounding;
         for (to, datagram) in process.agent.take_outbox() {
-            let copies = usize::from(!self.rng.random_bool(LOSS)) << u8::from(self.rng.random_bool(0.01));
+            let copies =
+                usize::from(!self.rng.random_bool(LOSS)) << u8::from(self.rng.random_bool(0.01));
             for datagram in std::iter::repeat_n(datagram, copies) {
                 let arrives_at = self.now + self.delay_max.mul_f64(self.rng.random());
                 self.sent_count += 1;
-                self.in_flight
-                    .insert((arrives_at, self.sent_count), (from, usize::from(to.port()) - 1, datagram));
+                self.in_flight.insert(
+                    (arrives_at, self.sent_count),
+                    (from, usize::from(to.port()) - 1, datagram),
+                );
             }
         }
     }

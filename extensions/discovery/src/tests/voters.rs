@@ -9,11 +9,18 @@ use crate::tests::network::Network;
 use crate::tests::simulated::{SECOND, formed};
 
 fn is_voter(network: &Network, at: usize) -> bool {
-    network.processes[&at].node().is_some_and(|node| network.log.voters().any(|voter| voter == node))
+    network.processes[&at]
+        .node()
+        .is_some_and(|node| network.log.voters().any(|voter| voter == node))
 }
 
 fn running_voters(network: &Network) -> Vec<usize> {
-    network.processes.keys().copied().filter(|at| is_voter(network, *at)).collect()
+    network
+        .processes
+        .keys()
+        .copied()
+        .filter(|at| is_voter(network, *at))
+        .collect()
 }
 
 /// Stops a machine as `Discovery::prepare_stop` does. If `awaits_handover` is set, the machine must lose its vote first.
@@ -23,7 +30,12 @@ fn stop(network: &mut Network, at: usize, departure: Departure, awaits_handover:
             break;
         }
         assert!(announcements < 200, "the vote has not moved");
-        network.processes.get_mut(&at).unwrap().agent.announce_departure(departure);
+        network
+            .processes
+            .get_mut(&at)
+            .unwrap()
+            .agent
+            .announce_departure(departure);
         network.send(at);
         network.run(SECOND / 20);
     }
@@ -37,19 +49,33 @@ fn restart_with(network: &mut Network, at: usize, profile: &Profile) {
 }
 
 fn start_in_zone(network: &mut Network, at: usize, zone: &str) {
-    network.start_with(at, None, Profile { zone: Some(zone.to_owned()), ..network.profile.clone() });
+    network.start_with(
+        at,
+        None,
+        Profile {
+            zone: Some(zone.to_owned()),
+            ..network.profile.clone()
+        },
+    );
 }
 
 fn voter_zones(network: &Network) -> BTreeSet<String> {
     let zone = |at| network.processes[&at].agent.gossip().profile().zone.clone();
-    running_voters(network).into_iter().filter_map(zone).collect()
+    running_voters(network)
+        .into_iter()
+        .filter_map(zone)
+        .collect()
 }
 
 #[test]
 fn machines_replaced_one_by_one_keep_all_voters_running() {
     for seed in 0..10 {
         let mut network = formed(seed, 3, 3, None);
-        let departure = if seed % 2 == 0 { Departure::Leaving } else { Departure::Stopping };
+        let departure = if seed % 2 == 0 {
+            Departure::Leaving
+        } else {
+            Departure::Stopping
+        };
         for old in 0..3 {
             network.start(old + 3, None);
             network.run(5 * SECOND);
@@ -59,7 +85,11 @@ fn machines_replaced_one_by_one_keep_all_voters_running() {
         network.run(10 * SECOND);
         assert_eq!(
             network.log.members.len(),
-            if departure == Departure::Leaving { 3 } else { 6 },
+            if departure == Departure::Leaving {
+                3
+            } else {
+                6
+            },
             "seed {seed}"
         );
     }
@@ -92,7 +122,10 @@ fn rolling_restart_keeps_members_and_ends_departure() {
         let steps = network.log.steps.len();
         network.start(machines, None);
         network.run(10 * SECOND);
-        assert!(matches!(network.log.steps[steps..], [Step::Add { .. }]), "seed {seed}");
+        assert!(
+            matches!(network.log.steps[steps..], [Step::Add { .. }]),
+            "seed {seed}"
+        );
     }
 }
 
@@ -100,7 +133,10 @@ fn rolling_restart_keeps_members_and_ends_departure() {
 fn voters_grow_with_any_member_and_shrink_only_with_all() {
     for seed in 0..10 {
         let mut network = formed(seed, 5, 3, None);
-        let with_voters = |voters| Profile { demotes: true, ..Profile::new(3, voters) };
+        let with_voters = |voters| Profile {
+            demotes: true,
+            ..Profile::new(3, voters)
+        };
         restart_with(&mut network, 4, &with_voters(5));
         assert_eq!(running_voters(&network).len(), 5, "seed {seed}");
         for at in [4, 3, 2, 1] {
@@ -121,7 +157,14 @@ fn bootstrap_with_zones_takes_a_voter_from_each() {
         }
         network.run(12 * SECOND);
         assert_eq!(voter_zones(&network).len(), 3, "seed {seed}");
-        assert!(network.log.steps.iter().all(|step| matches!(step, Step::Add { .. })), "seed {seed}");
+        assert!(
+            network
+                .log
+                .steps
+                .iter()
+                .all(|step| matches!(step, Step::Add { .. })),
+            "seed {seed}"
+        );
     }
 }
 
@@ -136,8 +179,17 @@ fn zone_with_majority_gives_votes_to_standbys_and_then_rests() {
             network.run(10 * SECOND);
             assert_eq!(voter_zones(&network).len(), zones, "seed {seed}");
         }
-        let swaps = network.log.steps.iter().filter(|step| matches!(step, Step::Swap { .. })).count();
-        assert!(swaps == 2 && network.is_converged(), "seed {seed}: {:?}", network.log.steps);
+        let swaps = network
+            .log
+            .steps
+            .iter()
+            .filter(|step| matches!(step, Step::Swap { .. }))
+            .count();
+        assert!(
+            swaps == 2 && network.is_converged(),
+            "seed {seed}: {:?}",
+            network.log.steps
+        );
     }
 }
 
@@ -153,6 +205,10 @@ fn successor_of_stopping_voter_comes_from_missing_zone() {
         let steps = network.log.steps.len();
         let voter = running_voters(&network)[2];
         stop(&mut network, voter, Departure::Stopping, true);
-        assert_eq!((voter_zones(&network).len(), network.log.steps.len()), (3, steps + 1), "seed {seed}");
+        assert_eq!(
+            (voter_zones(&network).len(), network.log.steps.len()),
+            (3, steps + 1),
+            "seed {seed}"
+        );
     }
 }

@@ -30,12 +30,17 @@ impl Baseline {
         file.write_all_at(&PAGE, 0).and_then(|()| file.sync_all())?;
         let syncs = probe(|| {
             let begin = Instant::now();
-            file.write_all_at(&PAGE, 0).and_then(|()| file.sync_data())?;
+            file.write_all_at(&PAGE, 0)
+                .and_then(|()| file.sync_data())?;
             Ok(begin.elapsed())
         })?;
         Ok(Self {
             round_trip: number(round_trips.ms_at(0.5)),
-            sync: format!("{}; {}", number(syncs.ms_at(0.5)), number(syncs.ms_at(0.99))),
+            sync: format!(
+                "{}; {}",
+                number(syncs.ms_at(0.5)),
+                number(syncs.ms_at(0.99))
+            ),
         })
     }
 }

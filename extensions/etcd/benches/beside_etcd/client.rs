@@ -30,7 +30,9 @@ pub struct Client(Grpc<Channel>);
 impl Client {
     pub async fn connect(url: &str) -> Result<Self, Failure> {
         let channel = Endpoint::from_shared(url.to_owned())?.connect().await?;
-        Ok(Self(Grpc::new(channel).max_decoding_message_size(usize::MAX)))
+        Ok(Self(
+            Grpc::new(channel).max_decoding_message_size(usize::MAX),
+        ))
     }
 
     pub async fn many(url: &str, clients: usize) -> Result<Vec<Self>, Failure> {
@@ -49,26 +51,41 @@ impl Client {
         let mut client = self.0.clone();
         client.ready().await?;
         let path = PathAndQuery::from_static(path);
-        Ok(client.unary(Request::new(request), path, ProstCodec::default()).await?.into_inner())
+        Ok(client
+            .unary(Request::new(request), path, ProstCodec::default())
+            .await?
+            .into_inner())
     }
 
     /// Returns true if the connected member is the leader, or is available under a leaderless engine.
     pub async fn leads(&self) -> Result<bool, Failure> {
-        let status: StatusResponse = self.call("/etcdserverpb.Maintenance/Status", StatusRequest {}).await?;
-        let is_leader = status.header.is_some_and(|header| header.member_id == status.leader);
+        let status: StatusResponse = self
+            .call("/etcdserverpb.Maintenance/Status", StatusRequest {})
+            .await?;
+        let is_leader = status
+            .header
+            .is_some_and(|header| header.member_id == status.leader);
         Ok(is_leader || status.leader == 0 && status.errors.is_empty())
     }
 
     /// Puts a key and returns the new revision.
     pub async fn put(&self, key: String, value: &'static [u8]) -> Result<i64, Failure> {
-        let put = PutRequest { key: key.into(), value: Bytes::from_static(value), ..PutRequest::default() };
+        let put = PutRequest {
+            key: key.into(),
+            value: Bytes::from_static(value),
+            ..PutRequest::default()
+        };
         let response: PutResponse = self.call("/etcdserverpb.KV/Put", put).await?;
         Ok(response.header.ok_or("a response has no header")?.revision)
     }
 
     /// Reads a range linearizably and returns the number of keys received.
     pub async fn range(&self, key: String, range_end: &'static str) -> Result<usize, Failure> {
-        let range = RangeRequest { key: key.into(), range_end: range_end.into(), ..RangeRequest::default() };
+        let range = RangeRequest {
+            key: key.into(),
+            range_end: range_end.into(),
+            ..RangeRequest::default()
+        };
         let response: RangeResponse = self.call("/etcdserverpb.KV/Range", range).await?;
         Ok(response.kvs.len())
     }
@@ -76,16 +93,27 @@ impl Client {
     /// Compacts all history, and returns the current revision.
     pub async fn compact(&self) -> Result<i64, Failure> {
         let revision = self.put("compacted".to_owned(), &[]).await?;
-        let compact = CompactionRequest { revision, physical: true };
-        self.call::<_, CompactionResponse>("/etcdserverpb.KV/Compact", compact).await.map(|_| revision)
+        let compact = CompactionRequest {
+            revision,
+            physical: true,
+        };
+        self.call::<_, CompactionResponse>("/etcdserverpb.KV/Compact", compact)
+            .await
+            .map(|_| revision)
     }
 
-    pub async fn watch(&self, requests: Vec<WatchRequest>) -> Result<Streaming<WatchResponse>, Failure> {
+    pub async fn watch(
+        &self,
+        requests: Vec<WatchRequest>,
+    ) -> Result<Streaming<WatchResponse>, Failure> {
         let mut client = self.0.clone();
         client.ready().await?;
         let requests = Request::new(stream::iter(requests).chain(stream::pending()));
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-        Ok(client.streaming(requests, path, ProstCodec::default()).await?.into_inner())
+        Ok(client
+            .streaming(requests, path, ProstCodec::default())
+            .await?
+            .into_inner())
     }
 }
 
@@ -100,7 +128,9 @@ pub async fn put_all(
     for client in clients {
         let counter = counter.clone();
         running.spawn(async move {
-            while let Some(index) = Some(counter.fetch_add(1, Relaxed)).filter(|index| *index < keys) {
+            while let Some(index) =
+                Some(counter.fetch_add(1, Relaxed)).filter(|index| *index < keys)
+            {
                 client.put(key(index), value).await?;
             }
             Ok(())

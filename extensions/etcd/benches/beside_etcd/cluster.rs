@@ -45,23 +45,47 @@ impl Cluster {
     /// Starts a member on each host of `network`. Does not wait for a leader.
     pub fn start(program: &Program, network: Network) -> Result<Self, Failure> {
         let (program, directory) = (program.clone(), TempDir::new()?);
-        let mut cluster = Self { program, network, members: Vec::new(), directory };
+        let mut cluster = Self {
+            program,
+            network,
+            members: Vec::new(),
+            directory,
+        };
         let hosts = 0..cluster.network.hosts();
-        let peers = hosts.clone().map(|host| format!("n{host}={}", cluster.url(host, PEER_PORT)));
+        let peers = hosts
+            .clone()
+            .map(|host| format!("n{host}={}", cluster.url(host, PEER_PORT)));
         let peers = peers.collect::<Vec<_>>().join(",");
         for host in hosts {
             let (url, peer_url) = (cluster.url(host, CLIENT_PORT), cluster.url(host, PEER_PORT));
             let mut command = cluster.network.command_on(host, &cluster.program.path);
-            command.args(&cluster.program.flags).args(["--initial-cluster", &peers]);
-            command.args(["--name", &format!("n{host}"), "--data-dir"]).arg(cluster.data(host));
-            command.args(["--listen-client-urls", &url, "--advertise-client-urls", &url]);
-            command.args(["--listen-peer-urls", &peer_url, "--initial-advertise-peer-urls", &peer_url]);
+            command
+                .args(&cluster.program.flags)
+                .args(["--initial-cluster", &peers]);
+            command
+                .args(["--name", &format!("n{host}"), "--data-dir"])
+                .arg(cluster.data(host));
+            command.args([
+                "--listen-client-urls",
+                &url,
+                "--advertise-client-urls",
+                &url,
+            ]);
+            command.args([
+                "--listen-peer-urls",
+                &peer_url,
+                "--initial-advertise-peer-urls",
+                &peer_url,
+            ]);
             // etcd's default quota would reject the writes of long runs.
             command.arg(format!("--quota-backend-bytes={}", 8_u64 << 30));
             let log = fs::File::create(cluster.data(host).with_extension("log"))?;
-            cluster
-                .members
-                .push(Process::spawn(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log))?);
+            cluster.members.push(Process::spawn(
+                command
+                    .stdin(Stdio::null())
+                    .stdout(Stdio::null())
+                    .stderr(log),
+            )?);
         }
         Ok(cluster)
     }
@@ -74,7 +98,9 @@ impl Cluster {
     ) -> Result<Vec<Self>, Failure> {
         let start = |program| Self::start(program, uniform_network(members, round_trip)?);
         let clusters = programs.iter().map(start).collect::<Result<Vec<_>, _>>()?;
-        clusters.iter().try_for_each(|cluster| cluster.leader().map(drop))?;
+        clusters
+            .iter()
+            .try_for_each(|cluster| cluster.leader().map(drop))?;
         Ok(clusters)
     }
 
@@ -113,17 +139,24 @@ impl Cluster {
         host: usize,
         work: impl AsyncFnOnce(&Client) -> Result<T, Failure> + Send,
     ) -> Result<T, Failure> {
-        self.with_clients(&[host], 1, async |clients| timeout(TIMEOUT, work(&clients[0])).await?)
+        self.with_clients(&[host], 1, async |clients| {
+            timeout(TIMEOUT, work(&clients[0])).await?
+        })
     }
 
     /// Waits for a leader, and returns its host. Under a leaderless engine, returns the first available member.
     pub fn leader(&self) -> Result<usize, Failure> {
         let (begin, name) = (Instant::now(), &self.program.name);
-        for host in (0..self.network.hosts()).cycle().take_while(|_| begin.elapsed() < TIMEOUT) {
+        for host in (0..self.network.hosts())
+            .cycle()
+            .take_while(|_| begin.elapsed() < TIMEOUT)
+        {
             if let Some(status) = self.members[host].exit_status() {
-                return Err(
-                    format!("a member of {name} has ended ({status}): {}", self.last_log_line(host)).into()
-                );
+                return Err(format!(
+                    "a member of {name} has ended ({status}): {}",
+                    self.last_log_line(host)
+                )
+                .into());
             }
             if matches!(self.with_client(host, Client::leads), Ok(true)) {
                 return Ok(host);
@@ -164,7 +197,9 @@ impl Cluster {
         let mut ticks = 0;
         for member in &self.members {
             let status = fs::read_to_string(format!("/proc/{}/stat", member.id()))?;
-            let (_, fields) = status.rsplit_once(") ").ok_or("/proc reports no CPU time")?;
+            let (_, fields) = status
+                .rsplit_once(") ")
+                .ok_or("/proc reports no CPU time")?;
             // The fields `utime` and `stime`.
             for field in fields.split(' ').skip(11).take(2) {
                 ticks += field.parse::<u32>()?;
@@ -175,7 +210,9 @@ impl Cluster {
 
     /// Returns the bytes that `host` has sent to the other hosts.
     pub fn sent_bytes(&self, host: usize) -> u64 {
-        (0..self.network.hosts()).map(|to| self.network.sent_bytes(host, to)).sum()
+        (0..self.network.hosts())
+            .map(|to| self.network.sent_bytes(host, to))
+            .sum()
     }
 
     /// Returns the snapshot files that the member on `host` has at present.
@@ -208,7 +245,11 @@ impl Cluster {
 
     /// Returns the highest value of the memory field `field` (such as `VmRSS:`) among the members, in GB.
     pub fn gigabytes(&self, field: &str) -> Result<f64, Failure> {
-        let most = self.members.iter().filter_map(|member| member.status_field(field)).max();
+        let most = self
+            .members
+            .iter()
+            .filter_map(|member| member.status_field(field))
+            .max();
         Ok(f64::from(u32::try_from(most.ok_or("/proc reports no memory")?)?) * 1024.0 / 1e9)
     }
 }
@@ -219,7 +260,10 @@ fn find_snapshots(directory: &Path, files: &mut BTreeSet<PathBuf>) -> io::Result
         let path = entry?.path();
         if path.is_dir() {
             find_snapshots(&path, files)?;
-        } else if path.extension().is_some_and(|extension| extension == "snap") {
+        } else if path
+            .extension()
+            .is_some_and(|extension| extension == "snap")
+        {
             files.insert(path);
         }
     }

@@ -72,7 +72,12 @@ async fn write_through(
     let writes = watch::Sender::new(Vec::<Write>::new());
     let send = || {
         let (index, writes) = (writes.borrow().len(), writes.clone());
-        writes.send_modify(|writes| writes.push(Write { sent: Instant::now(), succeeded: None }));
+        writes.send_modify(|writes| {
+            writes.push(Write {
+                sent: Instant::now(),
+                succeeded: None,
+            })
+        });
         let response = Request::Write(VALUE).send(clients[index % clients.len()].clone(), index);
         async move {
             response.await?;
@@ -85,7 +90,11 @@ async fn write_through(
         inject()?;
         let (injected, mut observed) = (Instant::now(), writes.subscribe());
         observed
-            .wait_for(|writes| writes.iter().any(|write| write.sent > injected && write.succeeded.is_some()))
+            .wait_for(|writes| {
+                writes
+                    .iter()
+                    .any(|write| write.sent > injected && write.succeeded.is_some())
+            })
             .await?;
         let resumed = Instant::now();
         sleep(MARGIN).await;
@@ -98,9 +107,18 @@ async fn write_through(
     };
     let writes = writes.borrow();
     let successes = writes.iter().filter_map(|write| write.succeeded);
-    let mut times: Vec<_> = successes.filter(|time| *time > injected).chain([injected]).collect();
+    let mut times: Vec<_> = successes
+        .filter(|time| *time > injected)
+        .chain([injected])
+        .collect();
     times.sort_unstable();
-    let gap = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default();
-    let unsuccessful = writes.iter().filter(|write| write.sent < resumed && write.succeeded.is_none());
+    let gap = times
+        .windows(2)
+        .map(|pair| pair[1] - pair[0])
+        .max()
+        .unwrap_or_default();
+    let unsuccessful = writes
+        .iter()
+        .filter(|write| write.sent < resumed && write.succeeded.is_none());
     Ok(vec![milliseconds(gap), unsuccessful.count() as f64])
 }

@@ -38,7 +38,12 @@ struct Contestant {
 
 impl Contestant {
     fn new(cluster: Cluster) -> Self {
-        Self { series: Series::new(&cluster.program.name), cluster, writes: 0, snapshots: 0 }
+        Self {
+            series: Series::new(&cluster.program.name),
+            cluster,
+            writes: 0,
+            snapshots: 0,
+        }
     }
 
     fn run(&mut self, rate: u32, time: Duration, options: &Options) -> Result<Step, Failure> {
@@ -52,7 +57,11 @@ impl Contestant {
     }
 
     /// Holds the highest rate within `bound` until the next snapshot is due, and for 2 more steps. Returns the cells of the summary.
-    fn run_through_snapshot(&mut self, bound: Duration, options: &Options) -> Result<String, Failure> {
+    fn run_through_snapshot(
+        &mut self,
+        bound: Duration,
+        options: &Options,
+    ) -> Result<String, Failure> {
         let Some(best) = self.series.highest_within(bound).cloned() else {
             return Ok(format!("none | - | {} | - | - | -", self.snapshots));
         };
@@ -61,7 +70,11 @@ impl Contestant {
         let until_due = Duration::from_secs((interval - self.writes % interval) as u64) / rate;
         let time = (until_due + 2 * options.seconds).min(LONG_RUN_STEPS_MAX * options.seconds);
         let long = self.run(rate, time, options)?;
-        let percentiles = |step: &Step| [step.p50_ms, step.p99_ms, step.p999_ms].map(number).join("; ");
+        let percentiles = |step: &Step| {
+            [step.p50_ms, step.p99_ms, step.p999_ms]
+                .map(number)
+                .join("; ")
+        };
         let note = match &long {
             Step { failed: true, .. } => " (failed)",
             _ if long.is_within(bound) => "",
@@ -83,18 +96,31 @@ pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
     for (round_trip, bound) in NETWORKS {
         let bound = options.bound_ms.map_or(bound, Duration::from_millis);
         let clusters = Cluster::start_each(programs, 3, round_trip)?;
-        let Baseline { round_trip: bare, sync } = Baseline::measure(&clusters[0].network)?;
+        let Baseline {
+            round_trip: bare,
+            sync,
+        } = Baseline::measure(&clusters[0].network)?;
         let mut contestants: Vec<_> = clusters.into_iter().map(Contestant::new).collect();
         climb(&mut contestants, bound, options)?;
-        let (round_trip, series) =
-            (milliseconds(round_trip), contestants.iter().map(|one| one.series.clone()));
-        let report =
-            Report::new(format!("Writes of 1 KiB, round trip of {round_trip} ms"), bound, series.collect());
-        println!("\n{}, in steps of {:?}:\n\n{report}", report.title, options.seconds);
+        let (round_trip, series) = (
+            milliseconds(round_trip),
+            contestants.iter().map(|one| one.series.clone()),
+        );
+        let report = Report::new(
+            format!("Writes of 1 KiB, round trip of {round_trip} ms"),
+            bound,
+            series.collect(),
+        );
+        println!(
+            "\n{}, in steps of {:?}:\n\n{report}",
+            report.title, options.seconds
+        );
         for contestant in &mut contestants {
             let cells = contestant.run_through_snapshot(bound, options)?;
             let (name, bound) = (&contestant.series.name, report.latency_bound_ms);
-            summary.push(format!("| {round_trip} | {bound} | {name} | {cells} | {bare} | {sync} |"));
+            summary.push(format!(
+                "| {round_trip} | {bound} | {name} | {cells} | {bare} | {sync} |"
+            ));
         }
         reports.push(report);
     }
@@ -115,20 +141,28 @@ pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
     heading(&[&columns[..], &Baseline::COLUMNS].concat());
     println!("{}", summary.join("\n"));
     let path = options.plot.display();
-    fs::write(&options.plot, plot(&reports)?).map_err(|error| format!("cannot write {path}: {error}"))?;
+    fs::write(&options.plot, plot(&reports)?)
+        .map_err(|error| format!("cannot write {path}: {error}"))?;
     println!("\nThe plot is in `{path}`.");
     Ok(())
 }
 
 /// Runs the ladders of all contestants, which take turns after each step.
-fn climb(contestants: &mut [Contestant], bound: Duration, options: &Options) -> Result<(), Failure> {
+fn climb(
+    contestants: &mut [Contestant],
+    bound: Duration,
+    options: &Options,
+) -> Result<(), Failure> {
     let ladder = if options.short {
         Ladder::of([100, 200], bound)
     } else {
         Ladder::doubling(FIRST_RATE, RATE_MAX, bound)
     };
     let mut round = 0;
-    while contestants.iter().any(|contestant| ladder.next_rate(&contestant.series).is_some()) {
+    while contestants
+        .iter()
+        .any(|contestant| ladder.next_rate(&contestant.series).is_some())
+    {
         for index in order(contestants.len(), round) {
             let contestant = &mut contestants[index];
             if let Some(rate) = ladder.next_rate(&contestant.series) {

@@ -18,12 +18,18 @@ const SYNC_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns a distinct pseudo-random key of 16 bytes for each `index`.
 fn key(index: usize) -> String {
-    format!("{:016x}", (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    format!(
+        "{:016x}",
+        (index as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+    )
 }
 
 /// Prints the result table. Each program gets a new cluster, and only a single cluster runs at a time.
 pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
-    println!("\n{} keys of 1 kB; memory is that of the member with the most:", options.keys);
+    println!(
+        "\n{} keys of 1 kB; memory is that of the member with the most:",
+        options.keys
+    );
     heading(&[
         "server",
         "puts per second while filling",
@@ -37,7 +43,9 @@ pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
     programs.iter().try_for_each(|program| {
         let cluster = Cluster::start(program, uniform_network(3, RACK)?)?;
         let leader = cluster.leader()?;
-        cluster.network.run_on(leader, || print_row(&cluster, &cluster.client_url(leader), options))?
+        cluster.network.run_on(leader, || {
+            print_row(&cluster, &cluster.client_url(leader), options)
+        })?
     })
 }
 
@@ -64,10 +72,18 @@ fn print_row(cluster: &Cluster, url: &str, options: &Options) -> Result<(), Fail
         };
         baseline_latencies.push(with_concurrent_puts(url, wait)?.1);
     }
-    let (name, peak, seconds) = (&cluster.program.name, cluster.gigabytes("VmHWM:")?, median(&seconds));
+    let (name, peak, seconds) = (
+        &cluster.program.name,
+        cluster.gigabytes("VmHWM:")?,
+        median(&seconds),
+    );
     let [put_latencies, sync_latencies, baseline_latencies] =
         [put_latencies, sync_latencies, baseline_latencies].map(|times| {
-            times.iter().map(|time| time.as_millis().to_string()).collect::<Vec<_>>().join(" / ")
+            times
+                .iter()
+                .map(|time| time.as_millis().to_string())
+                .collect::<Vec<_>>()
+                .join(" / ")
         });
     println!(
         "| {name} | {fill_rate:.0} | {resident:.2} | {peak:.2} | {seconds:.1} | {put_latencies} | {sync_latencies} | {baseline_latencies} |"
@@ -77,8 +93,15 @@ fn print_row(cluster: &Cluster, url: &str, options: &Options) -> Result<(), Fail
 
 /// Lists all keys in a single response.
 async fn list(url: &str, keys: usize) -> Result<(), Failure> {
-    let listed = Client::connect(url).await?.range("\0".to_owned(), "\0").await?;
-    if listed < keys { Err(format!("{listed} of {keys} keys were listed").into()) } else { Ok(()) }
+    let listed = Client::connect(url)
+        .await?
+        .range("\0".to_owned(), "\0")
+        .await?;
+    if listed < keys {
+        Err(format!("{listed} of {keys} keys were listed").into())
+    } else {
+        Ok(())
+    }
 }
 
 /// Runs `work` while another client sends puts from its own thread and connection. Returns the duration of `work`, the highest put
@@ -105,8 +128,16 @@ fn with_concurrent_puts(
         let (putting, begin) = (scope.spawn(|| runtime()?.block_on(puts())), Instant::now());
         let work_time = work().map(|()| begin.elapsed());
         is_done.store(true, Relaxed);
-        let slowest_put = putting.join().map_err(|_| "the client that puts has panicked")??;
-        Ok((work_time?, slowest_put, syncing.join().map_err(|_| "the thread that syncs has panicked")??))
+        let slowest_put = putting
+            .join()
+            .map_err(|_| "the client that puts has panicked")??;
+        Ok((
+            work_time?,
+            slowest_put,
+            syncing
+                .join()
+                .map_err(|_| "the thread that syncs has panicked")??,
+        ))
     })
 }
 
@@ -117,7 +148,8 @@ fn slowest_sync(is_done: &AtomicBool) -> Result<Duration, Failure> {
     while !is_done.load(Relaxed) {
         let begin = Instant::now();
         thread::sleep(SYNC_INTERVAL);
-        file.write_all_at(VALUE, 0).and_then(|()| file.sync_data())?;
+        file.write_all_at(VALUE, 0)
+            .and_then(|()| file.sync_data())?;
         slowest = slowest.max(begin.elapsed().saturating_sub(SYNC_INTERVAL));
     }
     Ok(slowest)

@@ -7,7 +7,10 @@
 //! cargo bench -p quorate-etcd --profile release -- --help
 //! ```
 
-#![allow(unreachable_pub, reason = "nothing in a program is reached from outside")]
+#![allow(
+    unreachable_pub,
+    reason = "nothing in a program is reached from outside"
+)]
 #![allow(clippy::cast_precision_loss, reason = "figures for people")]
 
 mod baseline;
@@ -54,14 +57,23 @@ fn milliseconds(time: Duration) -> f64 {
 
 fn machine() -> Result<String, Failure> {
     let processors = fs::read_to_string("/proc/cpuinfo")?;
-    let model = processors.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let (cores, kernel) =
-        (thread::available_parallelism()?, fs::read_to_string("/proc/sys/kernel/osrelease")?);
-    Ok(format!("{cores} cores ({}), Linux {}", model.unwrap_or_default().1, kernel.trim()))
+    let model = processors
+        .lines()
+        .find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let (cores, kernel) = (
+        thread::available_parallelism()?,
+        fs::read_to_string("/proc/sys/kernel/osrelease")?,
+    );
+    Ok(format!(
+        "{cores} cores ({}), Linux {}",
+        model.unwrap_or_default().1,
+        kernel.trim()
+    ))
 }
 
 fn measure(case: Case, table: &mut Table<'_>) -> Result<(), Failure> {
-    let mut workload = |round_trip, role, workload| requests::measure(table, round_trip, role, workload);
+    let mut workload =
+        |round_trip, role, workload| requests::measure(table, round_trip, role, workload);
     match case {
         Case::Throughput => workload(REGION, Role::Leader, Workload::ManyWriters),
         Case::Write => workload(CONTINENT, Role::Leader, Workload::PacedWrites),
@@ -84,7 +96,9 @@ fn run(options: &Options) -> Result<(), Failure> {
     println!("{}", machine()?);
     match Network::new(1) {
         Ok(network) if network.is_real_time() => {}
-        Ok(_) => println!("The network has no real-time priority, so busy processors add to its delays."),
+        Ok(_) => {
+            println!("The network has no real-time priority, so busy processors add to its delays.")
+        }
         Err(error) if options.short && error.kind() == ErrorKind::Unsupported => {
             println!("The benchmark is skipped: {error}");
             return Ok(());
@@ -94,15 +108,25 @@ fn run(options: &Options) -> Result<(), Failure> {
     let (programs, begin) = (Program::all(options)?, Instant::now());
     let (mut table, mut failures) = (Table::new(&programs, options), Vec::new());
     for case in options.cases() {
-        failures.extend(measure(case, &mut table).err().map(|error| format!("{case:?}: {error}")));
+        failures.extend(
+            measure(case, &mut table)
+                .err()
+                .map(|error| format!("{case:?}: {error}")),
+        );
     }
     println!("\nThe run took {} s.", begin.elapsed().as_secs());
     failures.append(&mut table.failures);
-    if failures.is_empty() { Ok(()) } else { Err(failures.join("\n").into()) }
+    if failures.is_empty() {
+        Ok(())
+    } else {
+        Err(failures.join("\n").into())
+    }
 }
 
 fn main() -> ExitCode {
-    let Err(error) = run(&Options::read()) else { return ExitCode::SUCCESS };
+    let Err(error) = run(&Options::read()) else {
+        return ExitCode::SUCCESS;
+    };
     eprintln!("{error}");
     ExitCode::FAILURE
 }

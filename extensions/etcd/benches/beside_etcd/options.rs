@@ -65,7 +65,11 @@ pub struct Options {
     #[arg(long, value_name = "FILE", default_value = concat!(env!("CARGO_TARGET_TMPDIR"), "/beside-etcd.svg"))]
     pub plot: PathBuf,
     /// The number of keys in the case `list`
-    #[arg(long, default_value = "1000000", default_value_if("short", "true", "500"))]
+    #[arg(
+        long,
+        default_value = "1000000",
+        default_value_if("short", "true", "500")
+    )]
     pub keys: usize,
     /// Runs all cases briefly, only to show that they work
     #[arg(long)]
@@ -83,12 +87,21 @@ impl Options {
     pub fn cases(&self) -> impl Iterator<Item = Case> {
         Case::value_variants().iter().copied().filter(|case| {
             let is_default = self.short || !matches!(case, Case::Watchers | Case::List);
-            if self.only.is_empty() { is_default } else { self.only.contains(case) }
+            if self.only.is_empty() {
+                is_default
+            } else {
+                self.only.contains(case)
+            }
         })
     }
 }
 
 fn seconds(text: &str) -> Result<Duration, &'static str> {
-    let seconds = text.parse().ok().filter(|seconds| (0.01..=3600.0).contains(seconds));
-    seconds.map(Duration::from_secs_f64).ok_or("use 0.01 to 3600 seconds")
+    let seconds = text
+        .parse()
+        .ok()
+        .filter(|seconds| (0.01..=3600.0).contains(seconds));
+    seconds
+        .map(Duration::from_secs_f64)
+        .ok_or("use 0.01 to 3600 seconds")
 }

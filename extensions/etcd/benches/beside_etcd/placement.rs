@@ -32,25 +32,46 @@ pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
         milliseconds(FAR_ROUND_TRIP),
         milliseconds(REGION)
     );
-    let clusters = programs.iter().map(start_with_far_leader).collect::<Result<Vec<_>, _>>()?;
-    table.row(&format!("{case}: p50; p99, ms"), &clusters[0].network, |index| {
-        let figures = write(&clusters[index])?;
-        if clusters[index].leader()? == FAR_HOST { Ok(figures) } else { Err("the leader changed".into()) }
-    })?;
+    let clusters = programs
+        .iter()
+        .map(start_with_far_leader)
+        .collect::<Result<Vec<_>, _>>()?;
+    table.row(
+        &format!("{case}: p50; p99, ms"),
+        &clusters[0].network,
+        |index| {
+            let figures = write(&clusters[index])?;
+            if clusters[index].leader()? == FAR_HOST {
+                Ok(figures)
+            } else {
+                Err("the leader changed".into())
+            }
+        },
+    )?;
     drop(clusters);
 
-    let placed = programs.iter().map(start_placed).collect::<Result<Vec<_>, _>>()?;
-    let title =
-        format!("{case}, `--leader-placement latency`: p50; p99, ms; seconds until the leadership moved");
+    let placed = programs
+        .iter()
+        .map(start_placed)
+        .collect::<Result<Vec<_>, _>>()?;
+    let title = format!(
+        "{case}, `--leader-placement latency`: p50; p99, ms; seconds until the leadership moved"
+    );
     table.row(&title, &uniform_network(2, REGION)?, |index| {
-        let Some((cluster, move_time)) = &placed[index] else { return Ok(Vec::new()) };
+        let Some((cluster, move_time)) = &placed[index] else {
+            return Ok(Vec::new());
+        };
         Ok([write(cluster)?, vec![move_time.as_secs_f64().round()]].concat())
     })
 }
 
 fn set_links(network: &Network) {
     network.set_all(Link::with_round_trip(FAR_ROUND_TRIP));
-    network.set_between(CLOSE_HOSTS[0], CLOSE_HOSTS[1], Link::with_round_trip(REGION));
+    network.set_between(
+        CLOSE_HOSTS[0],
+        CLOSE_HOSTS[1],
+        Link::with_round_trip(REGION),
+    );
 }
 
 /// Starts a cluster in which the far member has won an election. A transfer by the operator would suspend leader placement.
@@ -66,13 +87,19 @@ fn start_with_far_leader(program: &Program) -> Result<Cluster, Failure> {
             return Ok(cluster);
         }
         // The close follower misses a write, so that it cannot win a Raft election.
-        cluster.network.set_between(CLOSE_HOSTS[0], CLOSE_HOSTS[1], Link::CUT);
+        cluster
+            .network
+            .set_between(CLOSE_HOSTS[0], CLOSE_HOSTS[1], Link::CUT);
         cluster.wait_for_write(leader)?;
         cluster.network.isolate(leader);
         cluster.wait_for_write(FAR_HOST)?;
         set_links(&cluster.network);
     }
-    Err(format!("the far member of {} has lost {ELECTIONS_MAX} elections", program.name).into())
+    Err(format!(
+        "the far member of {} has lost {ELECTIONS_MAX} elections",
+        program.name
+    )
+    .into())
 }
 
 /// Starts a cluster with leader placement, and writes until a close member leads. Returns the cluster and the time that the move took,
@@ -81,16 +108,26 @@ fn start_placed(program: &Program) -> Result<Option<(Cluster, Duration)>, Failur
     if program.kind == Kind::Etcd {
         return Ok(None);
     }
-    let Some(program) = program.with_flag("leader-placement", "latency")? else { return Ok(None) };
+    let Some(program) = program.with_flag("leader-placement", "latency")? else {
+        return Ok(None);
+    };
     let (cluster, begin) = (start_with_far_leader(&program)?, Instant::now());
     while cluster.leader()? == FAR_HOST {
         if begin.elapsed() > MOVE_TIMEOUT {
-            return Err(
-                format!("the far member of {} still leads after {MOVE_TIMEOUT:?}", program.name).into()
-            );
+            return Err(format!(
+                "the far member of {} still leads after {MOVE_TIMEOUT:?}",
+                program.name
+            )
+            .into());
         }
         let load = OpenLoop::new(Duration::from_secs(1));
-        open_loop(&cluster, &CLOSE_HOSTS, Request::Write(VALUE), load, PACED_RATE)?;
+        open_loop(
+            &cluster,
+            &CLOSE_HOSTS,
+            Request::Write(VALUE),
+            load,
+            PACED_RATE,
+        )?;
     }
     Ok(Some((cluster, begin.elapsed())))
 }

@@ -26,7 +26,11 @@ impl Program {
     /// Returns each build of `quorate-etcd`, and etcd if it is installed. Prints their versions.
     pub fn all(options: &Options) -> Result<Vec<Self>, Failure> {
         let quorate = |(index, path): (usize, &PathBuf)| Self {
-            name: if index == 0 { "quorate-etcd".to_owned() } else { format!("quorate-etcd {}", index + 1) },
+            name: if index == 0 {
+                "quorate-etcd".to_owned()
+            } else {
+                format!("quorate-etcd {}", index + 1)
+            },
             kind: Kind::Quorate,
             path: path.clone(),
             flags: vec![format!("--engine={}", options.engine)],
@@ -34,14 +38,23 @@ impl Program {
         let mut programs: Vec<_> = options.quorate.iter().enumerate().map(quorate).collect();
         let path = options.etcd.clone().unwrap_or_else(|| "etcd".into());
         if options.etcd.is_some() || output(&path, "--version").is_ok() {
-            programs.push(Self { name: "etcd".to_owned(), kind: Kind::Etcd, path, flags: Vec::new() });
+            programs.push(Self {
+                name: "etcd".to_owned(),
+                kind: Kind::Etcd,
+                path,
+                flags: Vec::new(),
+            });
         } else {
             println!("etcd is not installed: the comparison with it is skipped");
         }
         println!();
         for Self { name, path, .. } in &programs {
             let version = output(path, "--version")?;
-            println!("* {name}: `{}`, {}", path.display(), version.lines().next().unwrap_or_default());
+            println!(
+                "* {name}: `{}`, {}",
+                path.display(),
+                version.lines().next().unwrap_or_default()
+            );
         }
         Ok(programs)
     }
@@ -49,7 +62,10 @@ impl Program {
     /// Returns this program with the flag `--name=value`, or `None` if its help does not list the flag.
     pub fn with_flag(&self, name: &str, value: &str) -> Result<Option<Self>, Failure> {
         let flags = [&self.flags[..], &[format!("--{name}={value}")]].concat();
-        Ok(output(&self.path, "--help")?.contains(name).then(|| Self { flags, ..self.clone() }))
+        Ok(output(&self.path, "--help")?.contains(name).then(|| Self {
+            flags,
+            ..self.clone()
+        }))
     }
 
     /// Returns the approximate number of writes between 2 snapshots, with the program's default settings.

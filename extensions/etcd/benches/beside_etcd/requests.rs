@@ -66,9 +66,10 @@ pub fn measure(
     let (clusters, time) = (start_filled(table, 3, round_trip)?, table.options.seconds);
     let (load, figures) = match workload {
         Workload::ManyWriters => (format!("{CLIENTS} writers"), "writes/s; p99, ms"),
-        Workload::OneWriter => {
-            ("1 sequential writer".to_owned(), "CPU, % of a core; CPU µs per write; writes/s")
-        }
+        Workload::OneWriter => (
+            "1 sequential writer".to_owned(),
+            "CPU, % of a core; CPU µs per write; writes/s",
+        ),
         Workload::PacedWrites => (format!("{PACED_RATE} writes/s"), "p50; p99, ms"),
         Workload::PacedReads => (format!("{PACED_RATE} linearizable reads/s"), "p50; p99, ms"),
     };
@@ -76,7 +77,10 @@ pub fn measure(
         Role::Leader => "the leader",
         Role::Follower => "a follower",
     };
-    let title = format!("{} ms, {load} at {member}: {figures}", milliseconds(round_trip));
+    let title = format!(
+        "{} ms, {load} at {member}: {figures}",
+        milliseconds(round_trip)
+    );
     table.row(&title, &clusters[0].network, |index| {
         let (cluster, leader) = (&clusters[index], clusters[index].leader()?);
         let host = match role {
@@ -84,9 +88,8 @@ pub fn measure(
             Role::Follower => cluster.follower_of(leader),
         };
         let figures = match workload {
-            Workload::ManyWriters => {
-                closed_writes(cluster, host, CLIENTS, time).map(|run| vec![run.per_second, run.p99_ms])
-            }
+            Workload::ManyWriters => closed_writes(cluster, host, CLIENTS, time)
+                .map(|run| vec![run.per_second, run.p99_ms]),
             Workload::OneWriter => closed_writes(cluster, host, 1, time)
                 .map(|run| vec![run.cpu_percent, run.cpu_us, run.per_second]),
             Workload::PacedWrites => paced(cluster, &[host], Request::Write(VALUE), time),
@@ -112,14 +115,20 @@ pub fn measure_cluster_sizes(table: &mut Table<'_>) -> Result<(), Failure> {
             let (cluster, leader) = (&clusters[index], clusters[index].leader()?);
             let one = closed_writes(cluster, leader, 1, time / 2)?;
             let many = closed_writes(cluster, leader, CLIENTS, time)?;
-            cluster.compact().map(|_| vec![many.per_second, many.cpu_us, many.sent_bytes, one.p50_ms])
+            cluster
+                .compact()
+                .map(|_| vec![many.per_second, many.cpu_us, many.sent_bytes, one.p50_ms])
         })?;
     }
     Ok(())
 }
 
 /// Starts a cluster of each program, and puts all keys.
-fn start_filled(table: &Table<'_>, members: usize, round_trip: Duration) -> Result<Vec<Cluster>, Failure> {
+fn start_filled(
+    table: &Table<'_>,
+    members: usize,
+    round_trip: Duration,
+) -> Result<Vec<Cluster>, Failure> {
     let clusters = Cluster::start_each(table.programs, members, round_trip)?;
     for cluster in &clusters {
         cluster.with_clients(&[cluster.leader()?], CLIENTS, async |clients| {
@@ -156,10 +165,15 @@ pub fn paced(
     time: Duration,
 ) -> Result<Figures, Failure> {
     match open_loop(cluster, hosts, request, OpenLoop::new(time), PACED_RATE)? {
-        Step { first_error: Some(error), errors, .. } => {
-            Err(format!("{errors} requests failed: {error}").into())
-        }
-        Step { timeouts: timeouts @ 1.., .. } => Err(format!("{timeouts} requests timed out").into()),
+        Step {
+            first_error: Some(error),
+            errors,
+            ..
+        } => Err(format!("{errors} requests failed: {error}").into()),
+        Step {
+            timeouts: timeouts @ 1..,
+            ..
+        } => Err(format!("{timeouts} requests timed out").into()),
         step => Ok(vec![step.p50_ms, step.p99_ms]),
     }
 }
@@ -177,18 +191,28 @@ struct Writes {
     sent_bytes: f64,
 }
 
-fn closed_writes(cluster: &Cluster, host: usize, writers: usize, time: Duration) -> Result<Writes, Failure> {
+fn closed_writes(
+    cluster: &Cluster,
+    host: usize,
+    writers: usize,
+    time: Duration,
+) -> Result<Writes, Failure> {
     cluster.with_clients(&[host], writers, async |clients| {
         let counter = Arc::new(AtomicUsize::new(0));
         let sent = counter.clone();
         let write = move |writer: usize| {
             Request::Write(VALUE).send(clients[writer].clone(), sent.fetch_add(1, Relaxed))
         };
-        let (begin, cpu_before, bytes_before) =
-            (Instant::now(), cluster.cpu_time()?, cluster.sent_bytes(host));
+        let (begin, cpu_before, bytes_before) = (
+            Instant::now(),
+            cluster.cpu_time()?,
+            cluster.sent_bytes(host),
+        );
         let outcome = closed_loop(writers, time, 1, write).await?;
-        let (cpu_time, writes) =
-            (cluster.cpu_time()?.saturating_sub(cpu_before), counter.load(Relaxed) as f64);
+        let (cpu_time, writes) = (
+            cluster.cpu_time()?.saturating_sub(cpu_before),
+            counter.load(Relaxed) as f64,
+        );
         Ok(Writes {
             per_second: outcome.per_second,
             p50_ms: outcome.latency.ms_at(0.5),

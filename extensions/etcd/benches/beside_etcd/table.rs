@@ -21,7 +21,12 @@ pub struct Table<'a> {
 
 impl<'a> Table<'a> {
     pub const fn new(programs: &'a [Program], options: &'a Options) -> Self {
-        Self { programs, options, failures: Vec::new(), has_heading: false }
+        Self {
+            programs,
+            options,
+            failures: Vec::new(),
+            has_heading: false,
+        }
     }
 
     /// Calls `measure` with the index of each program in each round, and prints the row. The baseline is that of `network`.
@@ -40,14 +45,22 @@ impl<'a> Table<'a> {
                 match measure(index) {
                     Ok(figures) => rounds[index].push(figures),
                     Err(error) => {
-                        self.failures.push(format!("{title}: {}: {error}", self.programs[index].name));
+                        self.failures
+                            .push(format!("{title}: {}: {error}", self.programs[index].name));
                         notes[index] = " **(a round failed)**";
                     }
                 }
             }
         }
-        let cells: Vec<_> = rounds.iter().zip(notes).map(|(rounds, note)| cell(rounds) + note).collect();
-        println!("| {title} | {} | {round_trip} | {sync} |", cells.join(" | "));
+        let cells: Vec<_> = rounds
+            .iter()
+            .zip(notes)
+            .map(|(rounds, note)| cell(rounds) + note)
+            .collect();
+        println!(
+            "| {title} | {} | {round_trip} | {sync} |",
+            cells.join(" | ")
+        );
         Ok(())
     }
 
@@ -57,8 +70,14 @@ impl<'a> Table<'a> {
             println!(
                 "\nMedians, with the range of the first figure in parentheses (`--rounds {rounds} --seconds {seconds}`)."
             );
-            println!("Clusters have 3 members and values have 256 bytes. CPU is that of all members.");
-            let names: Vec<_> = self.programs.iter().map(|program| program.name.as_str()).collect();
+            println!(
+                "Clusters have 3 members and values have 256 bytes. CPU is that of all members."
+            );
+            let names: Vec<_> = self
+                .programs
+                .iter()
+                .map(|program| program.name.as_str())
+                .collect();
             heading(&[&["case"], &names[..], &Baseline::COLUMNS].concat());
         }
     }
@@ -75,12 +94,21 @@ fn cell(rounds: &[Figures]) -> String {
         let values: Vec<f64> = rounds.iter().map(|figures| figures[index]).collect();
         let [low, high] =
             [f64::min, f64::max].map(|pick| number(values.iter().copied().fold(f64::NAN, pick)));
-        let range =
-            if index == 0 && values.len() > 1 { format!(" ({low} to {high})") } else { String::new() };
+        let range = if index == 0 && values.len() > 1 {
+            format!(" ({low} to {high})")
+        } else {
+            String::new()
+        };
         number(median(&values)) + &range
     };
-    let figures: Vec<_> = (0..rounds.first().map_or(0, Vec::len)).map(figure).collect();
-    if figures.is_empty() { "unavailable".to_owned() } else { figures.join("; ") }
+    let figures: Vec<_> = (0..rounds.first().map_or(0, Vec::len))
+        .map(figure)
+        .collect();
+    if figures.is_empty() {
+        "unavailable".to_owned()
+    } else {
+        figures.join("; ")
+    }
 }
 
 /// Returns the median of `values`, which must not be empty.
@@ -103,5 +131,9 @@ pub fn number(value: f64) -> String {
 
 /// Prints the header of a Markdown table.
 pub fn heading(columns: &[&str]) {
-    println!("\n| {} |\n|{}", columns.join(" | "), "---|".repeat(columns.len()));
+    println!(
+        "\n| {} |\n|{}",
+        columns.join(" | "),
+        "---|".repeat(columns.len())
+    );
 }

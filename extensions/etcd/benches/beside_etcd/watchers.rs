@@ -21,8 +21,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prints a row for watchers that share streams, and a row for watchers with a stream each.
 pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
-    let (watchers, puts) = if table.options.short { (20, 50) } else { (1000, 1000) };
-    let (clusters, events) = (Cluster::start_each(table.programs, 3, RACK)?, (watchers * puts) as f64);
+    let (watchers, puts) = if table.options.short {
+        (20, 50)
+    } else {
+        (1000, 1000)
+    };
+    let (clusters, events) = (
+        Cluster::start_each(table.programs, 3, RACK)?,
+        (watchers * puts) as f64,
+    );
     for per_stream in [WATCHERS_PER_CONNECTION, 1] {
         let title = format!(
             "{} ms, {watchers} watchers, {per_stream} on each stream: events/s; CPU µs per event",
@@ -32,9 +39,13 @@ pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
             let cluster = &clusters[index];
             let (leader, before) = (cluster.leader()?, cluster.cpu_time()?);
             let round = run_round(cluster.client_url(leader), watchers, per_stream, puts);
-            let time = cluster.network.run_on(leader, || runtime()?.block_on(round))??;
+            let time = cluster
+                .network
+                .run_on(leader, || runtime()?.block_on(round))??;
             let cpu_us = cluster.cpu_time()?.saturating_sub(before).as_secs_f64() * 1e6;
-            cluster.settle().map(|()| vec![events / time.as_secs_f64(), cpu_us / events])
+            cluster
+                .settle()
+                .map(|()| vec![events / time.as_secs_f64(), cpu_us / events])
         })?;
     }
     Ok(())
@@ -52,7 +63,9 @@ async fn run_round(
         range_end: "watched0".into(),
         ..WatchCreateRequest::default()
     };
-    let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let create = WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    };
     for requests in vec![create; watchers].chunks(WATCHERS_PER_CONNECTION) {
         let client = Client::connect(&url).await?;
         for requests in requests.chunks(per_stream) {
@@ -66,10 +79,16 @@ async fn run_round(
     // The writers run on their own thread, so that they do not wait for the watchers.
     let write = async move {
         let (writers, begin) = (Client::many(&url, WRITERS).await?, Instant::now());
-        put_all(writers, puts, |index| format!("watched/{index}"), VALUE).await.map(|()| begin)
+        put_all(writers, puts, |index| format!("watched/{index}"), VALUE)
+            .await
+            .map(|()| begin)
     };
     let begin = spawn_blocking(move || runtime()?.block_on(write)).await??;
-    streams.join_all().await.into_iter().collect::<Result<(), _>>()?;
+    streams
+        .join_all()
+        .await
+        .into_iter()
+        .collect::<Result<(), _>>()?;
     Ok(begin.elapsed())
 }
 
@@ -86,7 +105,9 @@ async fn receive_events(
 }
 
 async fn receive(responses: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Failure> {
-    let response = timeout(TIMEOUT, responses.message()).await??.ok_or("a stream has ended")?;
+    let response = timeout(TIMEOUT, responses.message())
+        .await??
+        .ok_or("a stream has ended")?;
     if response.canceled {
         return Err(format!("a watcher was cancelled: {}", response.cancel_reason).into());
     }

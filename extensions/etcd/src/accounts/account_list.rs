@@ -14,9 +14,14 @@ pub(crate) struct AccountList {
 
 impl Accounts {
     pub(crate) fn account_list(&self) -> AccountList {
-        let users =
-            self.users.iter().map(|(name, user)| (name.clone(), (user.password.clone(), user.roles.clone())));
-        AccountList { users: users.collect(), roles: self.roles.clone() }
+        let users = self
+            .users
+            .iter()
+            .map(|(name, user)| (name.clone(), (user.password.clone(), user.roles.clone())));
+        AccountList {
+            users: users.collect(),
+            roles: self.roles.clone(),
+        }
     }
 
     /// Builds accounts with a revision of at least `revision`. A signing `key` enables authentication, which requires the user `root`.
@@ -26,12 +31,31 @@ impl Accounts {
         key: Option<Hidden<[u8; 32]>>,
     ) -> Result<Self, AccountRefusal> {
         // Revision 1 means that no account was ever added, and the state machine's snapshots then omit the accounts.
-        let revision = revision.max(if account_list == AccountList::default() { 1 } else { 2 });
-        let users = account_list.users.into_iter().map(|(name, (password, roles))| {
-            (name, User { password, since: revision, roles, ..User::default() })
+        let revision = revision.max(if account_list == AccountList::default() {
+            1
+        } else {
+            2
         });
-        let mut accounts =
-            Self { revision, users: users.collect(), roles: account_list.roles, ..Self::default() };
+        let users = account_list
+            .users
+            .into_iter()
+            .map(|(name, (password, roles))| {
+                (
+                    name,
+                    User {
+                        password,
+                        since: revision,
+                        roles,
+                        ..User::default()
+                    },
+                )
+            });
+        let mut accounts = Self {
+            revision,
+            users: users.collect(),
+            roles: account_list.roles,
+            ..Self::default()
+        };
         if let Some(key) = key {
             accounts.enable(key)?;
         }

@@ -24,11 +24,17 @@ pub enum AccountChange {
     /// Disables authentication and revokes all tokens.
     Disable,
     /// Adds a user. A user without a password can authenticate only with a certificate.
-    AddUser { name: String, password: Option<Hidden<String>> },
+    AddUser {
+        name: String,
+        password: Option<Hidden<String>>,
+    },
     /// Deletes a user and revokes its tokens.
     DeleteUser { name: String },
     /// Changes a user's password and revokes its tokens.
-    SetPassword { name: String, password: Hidden<String> },
+    SetPassword {
+        name: String,
+        password: Hidden<String>,
+    },
     /// Grants a role to a user.
     GrantRole { user: String, role: String },
     /// Revokes a role from a user.
@@ -39,11 +45,23 @@ pub enum AccountChange {
     DeleteRole { name: String },
     /// Grants a permission to a role, or changes the access for exactly this range. An empty `range_end` means the single `key`, and the
     /// single byte 0 means all keys from `key` on.
-    Permit { role: String, key: Bytes, range_end: Bytes, access: Access },
+    Permit {
+        role: String,
+        key: Bytes,
+        range_end: Bytes,
+        access: Access,
+    },
     /// Revokes the permission that was granted for exactly this range.
-    Forbid { role: String, key: Bytes, range_end: Bytes },
+    Forbid {
+        role: String,
+        key: Bytes,
+        range_end: Bytes,
+    },
     /// Replaces the token signing key, which revokes all tokens. Has no effect unless the current key is `old`.
-    ReplaceKey { old: Hidden<[u8; 32]>, new: Hidden<[u8; 32]> },
+    ReplaceKey {
+        old: Hidden<[u8; 32]>,
+        new: Hidden<[u8; 32]>,
+    },
 }
 
 impl Accounts {
@@ -73,11 +91,22 @@ impl Accounts {
             AccountChange::Enable { key } => return self.enable(key),
             AccountChange::Disable => return Ok(self.key.take().is_some()),
             AccountChange::ReplaceKey { old, new } => {
-                return Ok(self.key.as_mut().filter(|key| **key == old).map(|key| *key = new).is_some());
+                return Ok(self
+                    .key
+                    .as_mut()
+                    .filter(|key| **key == old)
+                    .map(|key| *key = new)
+                    .is_some());
             }
-            AccountChange::AddUser { name, .. } if name.is_empty() => return Err(AccountRefusal::NoName),
+            AccountChange::AddUser { name, .. } if name.is_empty() => {
+                return Err(AccountRefusal::NoName);
+            }
             AccountChange::AddUser { name, password } => {
-                let user = User { password, since: next_revision, ..User::default() };
+                let user = User {
+                    password,
+                    since: next_revision,
+                    ..User::default()
+                };
                 add(&mut self.users, name, user, AccountRefusal::UserExists)?;
             }
             AccountChange::DeleteUser { name } => {
@@ -93,16 +122,31 @@ impl Accounts {
             AccountChange::GrantRole { user, role } => {
                 let is_role = role == ROOT || self.roles.contains_key(&role);
                 let user = self.user_mut(&user)?;
-                return if is_role { Ok(user.roles.insert(role)) } else { Err(AccountRefusal::NoRole) };
+                return if is_role {
+                    Ok(user.roles.insert(role))
+                } else {
+                    Err(AccountRefusal::NoRole)
+                };
             }
             AccountChange::RevokeRole { user, role } => {
                 self.protect_root(user == ROOT && role == ROOT)?;
                 let is_revoked = self.user_mut(&user)?.roles.remove(&role);
-                return if is_revoked { Ok(true) } else { Err(AccountRefusal::RoleNotGranted) };
+                return if is_revoked {
+                    Ok(true)
+                } else {
+                    Err(AccountRefusal::RoleNotGranted)
+                };
             }
-            AccountChange::AddRole { name } if name.is_empty() => return Err(AccountRefusal::UnnamedRole),
+            AccountChange::AddRole { name } if name.is_empty() => {
+                return Err(AccountRefusal::UnnamedRole);
+            }
             AccountChange::AddRole { name } => {
-                add(&mut self.roles, name, BTreeMap::new(), AccountRefusal::RoleExists)?;
+                add(
+                    &mut self.roles,
+                    name,
+                    BTreeMap::new(),
+                    AccountRefusal::RoleExists,
+                )?;
             }
             AccountChange::DeleteRole { name } => {
                 self.protect_root(name == ROOT)?;
@@ -114,13 +158,23 @@ impl Accounts {
             AccountChange::Permit { key, range_end, .. } if !is_range(&key, &range_end) => {
                 return Err(AccountRefusal::InvalidRange);
             }
-            AccountChange::Permit { role, key, range_end, access } => {
+            AccountChange::Permit {
+                role,
+                key,
+                range_end,
+                access,
+            } => {
                 let role = self.roles.get_mut(&role).ok_or(AccountRefusal::NoRole)?;
                 role.insert((key, range_end), access);
             }
-            AccountChange::Forbid { role, key, range_end } => {
+            AccountChange::Forbid {
+                role,
+                key,
+                range_end,
+            } => {
                 let role = self.roles.get_mut(&role).ok_or(AccountRefusal::NoRole)?;
-                role.remove(&(key, range_end)).ok_or(AccountRefusal::PermissionNotGranted)?;
+                role.remove(&(key, range_end))
+                    .ok_or(AccountRefusal::PermissionNotGranted)?;
             }
         }
         Ok(true)
@@ -138,7 +192,11 @@ impl Accounts {
 
     /// Rejects the removal of the user `root` or of its role while authentication is enabled.
     fn protect_root(&self, is_removed: bool) -> Result<(), AccountRefusal> {
-        if is_removed && self.is_enabled() { Err(AccountRefusal::RootNeeded) } else { Ok(()) }
+        if is_removed && self.is_enabled() {
+            Err(AccountRefusal::RootNeeded)
+        } else {
+            Ok(())
+        }
     }
 
     fn user_mut(&mut self, name: &str) -> Result<&mut User, AccountRefusal> {
@@ -156,7 +214,11 @@ impl Accounts {
             let roles = user.roles.iter().map(|role| role.len() + ITEM_BYTES);
             self.bytes += name.len() + USER_BYTES + roles.sum::<usize>();
             (user.reads, user.writes) = Default::default();
-            let permissions = user.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
+            let permissions = user
+                .roles
+                .iter()
+                .filter_map(|role| self.roles.get(role))
+                .flatten();
             for ((key, range_end), access) in permissions {
                 let end = match &**range_end {
                     [] => Some([&key[..], b"\0"].concat().into()),
@@ -208,7 +270,11 @@ mod tests {
                 .map(|refusal| (number, refusal))
         });
         assert_eq!(added, Some((16, AccountRefusal::TooMany)));
-        accounts.change(AccountChange::DeleteRole { name: long(0) }).unwrap();
-        accounts.change(AccountChange::AddRole { name: long(0) }).unwrap();
+        accounts
+            .change(AccountChange::DeleteRole { name: long(0) })
+            .unwrap();
+        accounts
+            .change(AccountChange::AddRole { name: long(0) })
+            .unwrap();
     }
 }

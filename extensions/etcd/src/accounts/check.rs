@@ -36,8 +36,10 @@ impl Accounts {
             Caller::Certificate { user } => self.users.get(user).ok_or(AccountRefusal::Denied)?,
             Caller::Password { user, since } => {
                 // Members never issue a token for a user without a password, so such a token is forged.
-                let user =
-                    self.users.get(user).filter(|user| user.since == *since && user.password.is_some());
+                let user = self
+                    .users
+                    .get(user)
+                    .filter(|user| user.since == *since && user.password.is_some());
                 user.ok_or(AccountRefusal::InvalidToken)?
             }
         };
@@ -53,8 +55,15 @@ impl Accounts {
         permit(self.restricted_user(caller)?.is_none())
     }
 
-    pub(crate) fn check_read(&self, caller: &Caller, range: &KeyRange) -> Result<(), AccountRefusal> {
-        permit(self.restricted_user(caller)?.is_none_or(|user| user.reads.cover(range)))
+    pub(crate) fn check_read(
+        &self,
+        caller: &Caller,
+        range: &KeyRange,
+    ) -> Result<(), AccountRefusal> {
+        permit(
+            self.restricted_user(caller)?
+                .is_none_or(|user| user.reads.cover(range)),
+        )
     }
 
     /// Checks that the caller may read all keys attached to `leases`.
@@ -64,8 +73,13 @@ impl Accounts {
         leases: impl IntoIterator<Item = LeaseId>,
         store: &Store,
     ) -> Result<(), AccountRefusal> {
-        let Some(user) = self.restricted_user(caller)? else { return Ok(()) };
-        let mut keys = leases.into_iter().filter_map(|lease| store.lease(lease)).flat_map(|lease| lease.keys);
+        let Some(user) = self.restricted_user(caller)? else {
+            return Ok(());
+        };
+        let mut keys = leases
+            .into_iter()
+            .filter_map(|lease| store.lease(lease))
+            .flat_map(|lease| lease.keys);
         permit(keys.all(|key| user.reads.cover(&key.into())))
     }
 
@@ -81,7 +95,10 @@ impl Accounts {
 
     /// Checks that the caller may list the permissions of `role`. Every user may do so for its own roles.
     pub(crate) fn check_role_get(&self, caller: &Caller, role: &str) -> Result<(), AccountRefusal> {
-        permit(self.restricted_user(caller)?.is_none_or(|user| user.roles.contains(role)))
+        permit(
+            self.restricted_user(caller)?
+                .is_none_or(|user| user.roles.contains(role)),
+        )
     }
 
     /// Checks that the caller may perform all reads and writes of a transaction.
@@ -91,7 +108,10 @@ impl Accounts {
         transaction: &Transaction,
         store: &Store,
     ) -> Result<(), AccountRefusal> {
-        permit(self.restricted_user(caller)?.is_none_or(|user| user.may_execute(transaction, store)))
+        permit(
+            self.restricted_user(caller)?
+                .is_none_or(|user| user.may_execute(transaction, store)),
+        )
     }
 
     /// Checks that the caller may apply `command` to `store`.
@@ -102,10 +122,15 @@ impl Accounts {
         store: &Store,
     ) -> Result<(), AccountRefusal> {
         // These commands only advance time, and only members propose them.
-        if matches!(command, Command::Tick | Command::Elapsed { .. } | Command::Expire { .. }) {
+        if matches!(
+            command,
+            Command::Tick | Command::Elapsed { .. } | Command::Expire { .. }
+        ) {
             return Ok(());
         }
-        let Some(user) = self.restricted_user(caller)? else { return Ok(()) };
+        let Some(user) = self.restricted_user(caller)? else {
+            return Ok(());
+        };
         permit(match command {
             Command::Transaction(transaction) => user.may_execute(transaction, store),
             Command::Grant { .. } => true,
@@ -130,10 +155,16 @@ impl User {
     /// Returns true if the user may delete all keys attached to the lease.
     fn may_revoke(&self, lease: LeaseId, store: &Store) -> bool {
         let keys = store.lease(lease).map(|lease| lease.keys);
-        keys.into_iter().flatten().all(|key| self.writes.cover(&key.into()))
+        keys.into_iter()
+            .flatten()
+            .all(|key| self.writes.cover(&key.into()))
     }
 }
 
 fn permit(is_permitted: bool) -> Result<(), AccountRefusal> {
-    if is_permitted { Ok(()) } else { Err(AccountRefusal::Denied) }
+    if is_permitted {
+        Ok(())
+    } else {
+        Err(AccountRefusal::Denied)
+    }
 }

@@ -64,7 +64,13 @@ pub enum Access {
 
 impl Default for Accounts {
     fn default() -> Self {
-        Self { key: None, revision: 1, users: BTreeMap::new(), roles: BTreeMap::new(), bytes: 0 }
+        Self {
+            key: None,
+            revision: 1,
+            users: BTreeMap::new(),
+            roles: BTreeMap::new(),
+            bytes: 0,
+        }
     }
 }
 
@@ -106,12 +112,21 @@ impl Accounts {
     }
 
     /// Returns the permissions of a role, as `key`, `range_end` and access.
-    pub(crate) fn permissions(&self, role: &str) -> Result<Vec<(Bytes, Bytes, Access)>, AccountRefusal> {
+    pub(crate) fn permissions(
+        &self,
+        role: &str,
+    ) -> Result<Vec<(Bytes, Bytes, Access)>, AccountRefusal> {
         let permissions = self.roles.get(role).ok_or(AccountRefusal::NoRole)?;
         if role == ROOT {
-            return Ok(vec![(Bytes::new(), Bytes::from_static(b"\0"), Access::ReadWrite)]);
+            return Ok(vec![(
+                Bytes::new(),
+                Bytes::from_static(b"\0"),
+                Access::ReadWrite,
+            )]);
         }
-        let parts = permissions.iter().map(|((key, end), access)| (key.clone(), end.clone(), *access));
+        let parts = permissions
+            .iter()
+            .map(|((key, end), access)| (key.clone(), end.clone(), *access));
         Ok(parts.collect())
     }
 }

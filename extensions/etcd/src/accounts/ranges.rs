@@ -17,13 +17,19 @@ impl Ranges {
         if end.as_ref().is_some_and(|end| *end <= start) {
             return;
         }
-        let before = self.0.range::<[u8], _>((Unbounded, Included(&start[..]))).next_back();
+        let before = self
+            .0
+            .range::<[u8], _>((Unbounded, Included(&start[..])))
+            .next_back();
         if let Some((first, limit)) = before.filter(|(_, limit)| reaches(limit.as_ref(), &start)) {
             start = first.clone();
             end = max_end(end, limit.clone());
         }
         // Merge the ranges that start within the new range. Each merge may extend it over further ranges.
-        while let Some((next, _)) = self.0.range::<[u8], _>((Included(&start[..]), Unbounded)).next()
+        while let Some((next, _)) = self
+            .0
+            .range::<[u8], _>((Included(&start[..]), Unbounded))
+            .next()
             && reaches(end.as_ref(), next)
         {
             let next = next.clone();
@@ -34,8 +40,14 @@ impl Ranges {
 
     /// Returns true if the set contains every key of `range`.
     pub(super) fn cover(&self, range: &KeyRange) -> bool {
-        let (Included(start) | Excluded(start), end) = range.bounds() else { return false };
-        let Some((_, limit)) = self.0.range::<[u8], _>((Unbounded, Included(start))).next_back() else {
+        let (Included(start) | Excluded(start), end) = range.bounds() else {
+            return false;
+        };
+        let Some((_, limit)) = self
+            .0
+            .range::<[u8], _>((Unbounded, Included(start)))
+            .next_back()
+        else {
             return false;
         };
         limit.as_ref().is_none_or(|limit| {
@@ -69,7 +81,9 @@ mod tests {
     /// Returns all keys of up to 3 bytes from 0 to 3. Range bounds have up to 2 bytes from 0 to 2, so every gap contains such a key.
     fn keys() -> Vec<Vec<u8>> {
         let longer = |keys: &[Vec<u8>]| -> Vec<Vec<u8>> {
-            keys.iter().flat_map(|key| [0, 1, 2, 3].map(|letter| [&key[..], &[letter]].concat())).collect()
+            keys.iter()
+                .flat_map(|key| [0, 1, 2, 3].map(|letter| [&key[..], &[letter]].concat()))
+                .collect()
         };
         let one = longer(&[Vec::new()]);
         let two = longer(&one);
@@ -92,7 +106,9 @@ mod tests {
     fn ranges_of(ranges: &[KeyRange]) -> Ranges {
         let mut all = Ranges::default();
         for range in ranges {
-            let (Included(start), end) = range.bounds() else { panic!("{range:?}") };
+            let (Included(start), end) = range.bounds() else {
+                panic!("{range:?}")
+            };
             let end = match end {
                 Included(last) => Some([last, b"\0"].concat().into()),
                 Excluded(end) => Some(Bytes::copy_from_slice(end)),
@@ -116,8 +132,11 @@ mod tests {
 
     #[test]
     fn cover_range_exceeding_permissions_is_false() {
-        let ranges =
-            ranges_of(&[KeyRange::between("b", "d"), KeyRange::key("d"), KeyRange::starting_at("x")]);
+        let ranges = ranges_of(&[
+            KeyRange::between("b", "d"),
+            KeyRange::key("d"),
+            KeyRange::starting_at("x"),
+        ]);
         for (queried, is_covered) in [
             (KeyRange::between("b", "d"), true),
             (KeyRange::between("b", "d\0"), true),

@@ -7,7 +7,9 @@ use std::fmt::Write;
 const DIGITS_MIN: usize = 17;
 
 /// Replaces each member ID in a message or a log line by its hexadecimal form. In a JSON line, a number becomes a string.
-#[deprecated(note = "it also changes long numbers that are no IDs; format an ID with `{:x}` and `NodeId::0`")]
+#[deprecated(
+    note = "it also changes long numbers that are no IDs; format an ID with `{:x}` and `NodeId::0`"
+)]
 pub fn ids_in_hex(text: String) -> String {
     let is_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '-' | '/');
     let (mut rewritten, mut copied, mut start) = (String::new(), 0, 0);
@@ -17,23 +19,38 @@ pub fn ids_in_hex(text: String) -> String {
         let digits = word.strip_prefix('n').unwrap_or(word);
         if let Some(id) = parse_id(digits) {
             let before = &text[..start + word.len() - digits.len()];
-            let quote = if text.starts_with('{') && !ends_in_string(before) { "\"" } else { "" };
+            let quote = if text.starts_with('{') && !ends_in_string(before) {
+                "\""
+            } else {
+                ""
+            };
             let _ = write!(rewritten, "{}{quote}{id:x}{quote}", &before[copied..]);
             copied = start + word.len();
         }
         start += piece.len();
     }
-    if copied == 0 { text } else { rewritten + &text[copied..] }
+    if copied == 0 {
+        text
+    } else {
+        rewritten + &text[copied..]
+    }
 }
 
 /// Returns true if the start of a JSON text ends inside a string.
 fn ends_in_string(json: &str) -> bool {
-    json.replace("\\\\", "").replace("\\\"", "").matches('"').count() % 2 == 1
+    json.replace("\\\\", "")
+        .replace("\\\"", "")
+        .matches('"')
+        .count()
+        % 2
+        == 1
 }
 
 fn parse_id(digits: &str) -> Option<u64> {
     let is_candidate = digits.len() >= DIGITS_MIN && !digits.starts_with('0');
-    is_candidate.then(|| digits.parse().ok())?.filter(|id| *id != u64::MAX)
+    is_candidate
+        .then(|| digits.parse().ok())?
+        .filter(|id| *id != u64::MAX)
 }
 
 #[cfg(test)]
@@ -59,8 +76,10 @@ mod tests {
                 "/data/ID/log pod-ID 1234567890123456 1798727000000",
             ),
         ] {
-            let filled =
-                |text: &str| text.replace("ID", "10276657743932975437").replace("HEX", "8e9e05c52164694d");
+            let filled = |text: &str| {
+                text.replace("ID", "10276657743932975437")
+                    .replace("HEX", "8e9e05c52164694d")
+            };
             assert_eq!(ids_in_hex(filled(line)), filled(expected));
         }
     }

@@ -32,20 +32,36 @@ const PEER_SECURITY: &[(&str, &str)] = &[
     ("auto-tls", "peer-auto-tls"),
     ("allowed-cn", "peer-cert-allowed-cn"),
     ("allowed-hostname", "peer-cert-allowed-hostname"),
-    ("skip-client-san-verification", "peer-skip-client-san-verification"),
+    (
+        "skip-client-san-verification",
+        "peer-skip-client-san-verification",
+    ),
 ];
 /// The sections of the file. As in etcd, their flags have no key at the top level.
 const SECTIONS: [(&str, &[(&str, &str)]); 4] = [
     ("client-transport-security", CLIENT_SECURITY),
     ("peer-transport-security", PEER_SECURITY),
-    ("socket-options", &[("reuse-address", "socket-reuse-address"), ("reuse-port", "socket-reuse-port")]),
-    ("discovery-config", &[("endpoints", "discovery-endpoints"), ("token", "discovery-token")]),
+    (
+        "socket-options",
+        &[
+            ("reuse-address", "socket-reuse-address"),
+            ("reuse-port", "socket-reuse-port"),
+        ],
+    ),
+    (
+        "discovery-config",
+        &[
+            ("endpoints", "discovery-endpoints"),
+            ("token", "discovery-token"),
+        ],
+    ),
 ];
 
 impl Flags {
     /// Sets the flags that the file at `path` has.
     pub(super) fn read_file(&mut self, path: &str) -> Result<(), Explanation> {
-        let bytes = std::fs::read(path).map_err(|error| format!("--config-file={path}: {error}"))?;
+        let bytes =
+            std::fs::read(path).map_err(|error| format!("--config-file={path}: {error}"))?;
         let text = credentials::saved::text(&bytes).ok_or_else(|| {
             Explanation::new(format!("--config-file={path}: the file is not text"))
                 .with_remedy("save it as UTF-8")
@@ -55,8 +71,8 @@ impl Flags {
 
     /// Sets the flags in `text`, which is YAML or JSON. Messages name the file `path`.
     pub(super) fn read_yaml(&mut self, text: &str, path: &str) -> Result<(), Explanation> {
-        let documents =
-            YamlLoader::load_from_str(text).map_err(|error| format!("{path} is not valid YAML: {error}"))?;
+        let documents = YamlLoader::load_from_str(text)
+            .map_err(|error| format!("{path} is not valid YAML: {error}"))?;
         for (key, value) in pairs(documents.first().unwrap_or(&Yaml::Null), path)? {
             let place = format!("{key} in {path}");
             if let Some((_, keys)) = SECTIONS.iter().find(|(section, _)| *section == key) {
@@ -83,13 +99,16 @@ impl Flags {
         place: &str,
     ) -> Result<(), Explanation> {
         let Some(entry) = entry else {
-            self.warnings.push(format!("{place} names no flag, and is ignored"));
+            self.warnings
+                .push(format!("{place} names no flag, and is ignored"));
             return Ok(());
         };
         let text = match value {
-            Yaml::Array(items) => {
-                items.iter().map(scalar).collect::<Option<Vec<_>>>().map(|items| items.join(","))
-            }
+            Yaml::Array(items) => items
+                .iter()
+                .map(scalar)
+                .collect::<Option<Vec<_>>>()
+                .map(|items| items.join(",")),
             value => scalar(value),
         };
         let text = text.ok_or_else(|| {
@@ -112,7 +131,9 @@ impl Flags {
 /// Returns the section that has `flag`, and the flag's key there.
 fn section_of(flag: &str) -> Option<(&'static str, &'static str)> {
     SECTIONS.iter().find_map(|(section, keys)| {
-        keys.iter().find(|(_, known)| *known == flag).map(|(key, _)| (*section, *key))
+        keys.iter()
+            .find(|(_, known)| *known == flag)
+            .map(|(key, _)| (*section, *key))
     })
 }
 
@@ -123,17 +144,22 @@ fn section_of(flag: &str) -> Option<(&'static str, &'static str)> {
 fn pairs<'a>(mapping: &'a Yaml, place: &str) -> Result<Vec<(String, &'a Yaml)>, Explanation> {
     let pairs = match mapping {
         Yaml::Null => Some(Vec::new()),
-        Yaml::Hash(pairs) => {
-            pairs.iter().map(|(key, value)| Some((scalar(key)?.to_ascii_lowercase(), value))).collect()
-        }
+        Yaml::Hash(pairs) => pairs
+            .iter()
+            .map(|(key, value)| Some((scalar(key)?.to_ascii_lowercase(), value)))
+            .collect(),
         _ => None,
     };
     let all = pairs.ok_or_else(|| {
-        Explanation::new(format!("{place} is not a mapping")).with_remedy("write lines such as `key: value`")
+        Explanation::new(format!("{place} is not a mapping"))
+            .with_remedy("write lines such as `key: value`")
     })?;
     let (merges, mut own): (Vec<_>, Vec<_>) = all.into_iter().partition(|(key, _)| key == "<<");
     for (_, merged) in merges {
-        for mapping in merged.as_vec().map_or(slice::from_ref(merged), Vec::as_slice) {
+        for mapping in merged
+            .as_vec()
+            .map_or(slice::from_ref(merged), Vec::as_slice)
+        {
             let mut added = self::pairs(mapping, &format!("<< of {place}"))?;
             let known: BTreeSet<&String> = own.iter().map(|(key, _)| key).collect();
             added.retain(|(key, _)| !known.contains(key));

@@ -28,14 +28,17 @@ mod tests {
 
     fn config(arguments: &str) -> ServerConfig {
         let action = Action::read(arguments.split_whitespace().map(str::to_owned), []).unwrap();
-        let Action::Member(flags) = action else { panic!("{action:?}") };
+        let Action::Member(flags) = action else {
+            panic!("{action:?}")
+        };
         configure(&flags, ServerConfig::default())
     }
 
     #[test]
     fn gateway_flags_set_the_server_config() {
         assert!(config("").grpc_gateway);
-        let given = config("--enable-grpc-gateway=false --cors=http://a,http://b --host-whitelist=c,");
+        let given =
+            config("--enable-grpc-gateway=false --cors=http://a,http://b --host-whitelist=c,");
         assert!(!given.grpc_gateway);
         assert_eq!(given.cors_origins, ["http://a", "http://b"]);
         assert_eq!(given.host_whitelist, ["c"]);

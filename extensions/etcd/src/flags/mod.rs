@@ -65,17 +65,20 @@ impl Action {
     ) -> Result<Self, Explanation> {
         let mut given = Vec::new();
         let mut arguments = arguments.into_iter().peekable();
-        let is_local = arguments.next_if(|word| word.trim_end() == "local").is_some();
+        let is_local = arguments
+            .next_if(|word| word.trim_end() == "local")
+            .is_some();
         let snapshot_file = match arguments.next_if(|word| word == "restore") {
-            Some(_) => Some(
-                arguments
-                    .next()
-                    .ok_or_else(|| Explanation::new("restore needs a file: restore FILE --name=..."))?,
-            ),
+            Some(_) => Some(arguments.next().ok_or_else(|| {
+                Explanation::new("restore needs a file: restore FILE --name=...")
+            })?),
             None => None,
         };
         while let Some(argument) = arguments.next() {
-            let Some(flag) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-')) else {
+            let Some(flag) = argument
+                .strip_prefix("--")
+                .or_else(|| argument.strip_prefix('-'))
+            else {
                 return Err(Explanation::new(format!("{argument:?} is not a flag"))
                     .with_remedy("flags begin with --, and --help lists them"));
             };
@@ -96,9 +99,15 @@ impl Action {
                 Some(value) => value,
                 // As in etcd, a boolean flag does not consume the next argument.
                 None if entry.is_switch => "true".to_owned(),
-                None => arguments.next().ok_or_else(|| format!("--{name} needs a value: --{name}=VALUE"))?,
+                None => arguments
+                    .next()
+                    .ok_or_else(|| format!("--{name} needs a value: --{name}=VALUE"))?,
             };
-            given.push(Given { entry, value, spelling: format!("--{name}") });
+            given.push(Given {
+                entry,
+                value,
+                spelling: format!("--{name}"),
+            });
         }
         let flags = Flags::merge(given, environment, snapshot_file.is_some())?;
         Ok(match snapshot_file {
@@ -120,7 +129,11 @@ fn is_on(value: &str) -> bool {
 }
 
 fn version() -> String {
-    format!("quorate-etcd {}\nspeaks as etcd {}\n", env!("CARGO_PKG_VERSION"), quorate_etcd::VERSION)
+    format!(
+        "quorate-etcd {}\nspeaks as etcd {}\n",
+        env!("CARGO_PKG_VERSION"),
+        quorate_etcd::VERSION
+    )
 }
 
 impl Flags {
@@ -133,21 +146,37 @@ impl Flags {
     ) -> Result<Self, Explanation> {
         let (mut flags, mut unknown, arguments) = (Self::default(), Vec::new(), given.len());
         for (variable, value) in environment {
-            let Some(name) = variable.strip_prefix("ETCD_") else { continue };
+            let Some(name) = variable.strip_prefix("ETCD_") else {
+                continue;
+            };
             match table::find(&name.to_ascii_lowercase().replace('_', "-")) {
                 Some(entry) if given.iter().any(|given| given.entry.name == entry.name) => {}
-                Some(entry) => given.push(Given { entry, value, spelling: variable }),
+                Some(entry) => given.push(Given {
+                    entry,
+                    value,
+                    spelling: variable,
+                }),
                 // Kubernetes sets such variables for a service called etcd, so an unknown name is not an error.
                 None => unknown.push(format!("{variable} names no flag, and is ignored")),
             }
         }
-        let file =
-            given.iter().rfind(|given| given.entry.name == "config-file").map(|file| file.value.trim());
+        let file = given
+            .iter()
+            .rfind(|given| given.entry.name == "config-file")
+            .map(|file| file.value.trim());
         let file = file.filter(|path| !path.is_empty());
         if let Some(path) = file {
             flags.read_file(path)?;
         }
-        for (position, Given { entry, value, spelling }) in given.iter().enumerate() {
+        for (
+            position,
+            Given {
+                entry,
+                value,
+                spelling,
+            },
+        ) in given.iter().enumerate()
+        {
             match file {
                 _ if entry.name == "config-file" => {}
                 Some(path) if !(extends_file && position < arguments) => {
@@ -163,9 +192,15 @@ impl Flags {
     }
 
     /// Records a flag's value, warns about it or rejects it. `given_as` is the operator's spelling, for messages.
-    fn set(&mut self, entry: &'static table::Entry, value: &str, given_as: &str) -> Result<(), String> {
-        let is_off =
-            value.is_empty() || entry.is_switch && is_off(value) || (entry.name, value) == ("proxy", "off");
+    fn set(
+        &mut self,
+        entry: &'static table::Entry,
+        value: &str,
+        given_as: &str,
+    ) -> Result<(), String> {
+        let is_off = value.is_empty()
+            || entry.is_switch && is_off(value)
+            || (entry.name, value) == ("proxy", "off");
         match entry.effect {
             Effect::Supported { .. } | Effect::Deprecated(_)
                 if entry.is_switch && !is_off && !is_on(value) =>
@@ -179,12 +214,14 @@ impl Flags {
                 // Recorded, so that the flag takes precedence over its environment variable.
                 self.values.insert(entry.name, value.to_owned());
                 if !value.is_empty() {
-                    self.warnings
-                        .push(format!("{given_as} is deprecated and has no effect: {why}; remove it"));
+                    self.warnings.push(format!(
+                        "{given_as} is deprecated and has no effect: {why}; remove it"
+                    ));
                 }
             }
             Effect::Ignored(why) if !is_off => {
-                self.warnings.push(format!("{given_as} has no effect here: {why}"));
+                self.warnings
+                    .push(format!("{given_as} has no effect here: {why}"));
             }
             Effect::Refused(remedy) if !is_off => {
                 return Err(format!("{given_as} is not supported: {remedy}"));
@@ -204,7 +241,10 @@ impl Flags {
     }
 
     fn given(&self, name: &str) -> Option<&str> {
-        self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
+        self.values
+            .get(name)
+            .map(String::as_str)
+            .filter(|value| !value.is_empty())
     }
 
     fn is_on(&self, name: &str) -> bool {
@@ -224,12 +264,14 @@ impl Flags {
             }),
             None => LogFormat::from_environment()?,
         };
-        let level = self.given("log-level").map(|level| match level.to_ascii_lowercase().as_str() {
-            "dpanic" | "panic" | "fatal" => Ok(Level::ERROR),
-            name => {
-                name.parse().map_err(|_| format!("--log-level={level}: write error, warn, info or debug"))
-            }
-        });
+        let level =
+            self.given("log-level")
+                .map(|level| match level.to_ascii_lowercase().as_str() {
+                    "dpanic" | "panic" | "fatal" => Ok(Level::ERROR),
+                    name => name.parse().map_err(|_| {
+                        format!("--log-level={level}: write error, warn, info or debug")
+                    }),
+                });
         Ok(Logging::new(format).level(level.transpose()?))
     }
 

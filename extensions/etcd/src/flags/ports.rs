@@ -21,10 +21,20 @@ pub struct Port {
 pub(super) fn for_clients(flags: &Flags) -> Result<Vec<Port>, Explanation> {
     let is_split = flags.given("listen-client-http-urls").is_some();
     let mut ports = Vec::new();
-    add(&mut ports, flags, "listen-client-urls", if is_split { Protocols::Grpc } else { Protocols::All })?;
-    for (flag, protocols) in
-        [("listen-client-http-urls", Protocols::Http), ("listen-metrics-urls", Protocols::Metrics)]
-    {
+    add(
+        &mut ports,
+        flags,
+        "listen-client-urls",
+        if is_split {
+            Protocols::Grpc
+        } else {
+            Protocols::All
+        },
+    )?;
+    for (flag, protocols) in [
+        ("listen-client-http-urls", Protocols::Http),
+        ("listen-metrics-urls", Protocols::Metrics),
+    ] {
         if flags.given(flag).is_some() {
             add(&mut ports, flags, flag, protocols)?;
         }
@@ -38,18 +48,33 @@ pub(super) fn for_peers(flags: &Flags) -> Result<Vec<Port>, Explanation> {
     add(&mut ports, flags, "listen-peer-urls", Protocols::All).map(|()| ports)
 }
 
-fn add(ports: &mut Vec<Port>, flags: &Flags, flag: &str, protocols: Protocols) -> Result<(), Explanation> {
+fn add(
+    ports: &mut Vec<Port>,
+    flags: &Flags,
+    flag: &str,
+    protocols: Protocols,
+) -> Result<(), Explanation> {
     for url in list(flag, flags.value(flag))? {
         let (address, accepts_tls) = (address(&url), is_encrypted(&url));
         // The system chooses another port for each listener on port 0.
-        match ports.iter_mut().find(|port| port.address == address && !address.ends_with(":0")) {
+        match ports
+            .iter_mut()
+            .find(|port| port.address == address && !address.ends_with(":0"))
+        {
             Some(port) if port.protocols != protocols => {
-                return Err(Explanation::new(format!("--{flag}: another flag lists {address} too"))
-                    .with_remedy("choose another port"));
+                return Err(Explanation::new(format!(
+                    "--{flag}: another flag lists {address} too"
+                ))
+                .with_remedy("choose another port"));
             }
             Some(port) if accepts_tls => port.accepts_tls = true,
             Some(port) => port.accepts_plaintext = true,
-            None => ports.push(Port { address, accepts_tls, accepts_plaintext: !accepts_tls, protocols }),
+            None => ports.push(Port {
+                address,
+                accepts_tls,
+                accepts_plaintext: !accepts_tls,
+                protocols,
+            }),
         }
     }
     Ok(())

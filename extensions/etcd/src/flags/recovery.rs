@@ -5,8 +5,17 @@ use program::Explanation;
 use super::{Flags, is_off, is_on, table};
 
 /// Flags of `etcdutl` and `etcdctl` that take a value, and do not affect a restore.
-const IGNORED_BY_RESTORE: &[&str] =
-    &["initial-memory-map-size", "write-out", "w", "endpoints", "cacert", "cert", "key", "user", "password"];
+const IGNORED_BY_RESTORE: &[&str] = &[
+    "initial-memory-map-size",
+    "write-out",
+    "w",
+    "endpoints",
+    "cacert",
+    "cert",
+    "key",
+    "user",
+    "password",
+];
 
 /// The flags that permit a start on a data directory that needs recovery.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -40,7 +49,9 @@ impl RestoreFlags {
     ///
     /// # Errors
     /// A message that names the flag and the remedy.
-    pub fn extract(arguments: impl IntoIterator<Item = String>) -> Result<(Self, Vec<String>), Explanation> {
+    pub fn extract(
+        arguments: impl IntoIterator<Item = String>,
+    ) -> Result<(Self, Vec<String>), Explanation> {
         let (arguments, mut flags) = (arguments.into_iter().collect::<Vec<_>>(), Self::default());
         let mut words = match &arguments[..] {
             [first, rest @ ..] if first == "restore" => rest.iter(),
@@ -57,8 +68,9 @@ impl RestoreFlags {
                 files.push(word.clone());
                 continue;
             };
-            let (name, given) =
-                flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
+            let (name, given) = flag
+                .split_once('=')
+                .map_or((flag, None), |(name, value)| (name, Some(value)));
             let mut value = || {
                 let value = given.or_else(|| words.next().map(String::as_str));
                 value.ok_or_else(|| format!("--{name} needs a value: --{name}=VALUE"))
@@ -69,7 +81,8 @@ impl RestoreFlags {
                 "mark-compacted" => marks_compacted = switch(name, given)?,
                 "bump-revision" => {
                     let value = value()?;
-                    let invalid = |_| format!("--bump-revision={value}: write a number, such as 1000000000");
+                    let invalid =
+                        |_| format!("--bump-revision={value}: write a number, such as 1000000000");
                     flags.revision_bump = value.trim().parse().map_err(invalid)?;
                 }
                 _ if IGNORED_BY_RESTORE.contains(&name) => value().map(drop)?,
@@ -80,14 +93,21 @@ impl RestoreFlags {
             }
         }
         if marks_compacted != (flags.revision_bump > 0) {
-            return Err(Explanation::new("give both --bump-revision and --mark-compacted, or neither"));
+            return Err(Explanation::new(
+                "give both --bump-revision and --mark-compacted, or neither",
+            ));
         }
         if files.is_empty() {
-            return Err(Explanation::new("restore needs a file: restore FILE --name=..."));
+            return Err(Explanation::new(
+                "restore needs a file: restore FILE --name=...",
+            ));
         }
         // Further words come last, so that an unknown flag is reported before its value.
         let further = files.split_off(1);
-        Ok((flags, [vec!["restore".to_owned()], files, others, further].concat()))
+        Ok((
+            flags,
+            [vec!["restore".to_owned()], files, others, further].concat(),
+        ))
     }
 }
 
@@ -116,16 +136,27 @@ mod tests {
         for (line, skips, bump) in [
             ("restore a.db --name n1", false, 0),
             ("snapshot restore --name n1 --skip-hash-check a.db", true, 0),
-            ("snapshot restore --endpoints b:1 a.db --skip-hash-check=false -name=n1 -w json", false, 0),
+            (
+                "snapshot restore --endpoints b:1 a.db --skip-hash-check=false -name=n1 -w json",
+                false,
+                0,
+            ),
             (
                 "restore --bump-revision 5 --mark-compacted a.db --name=n1 --initial-memory-map-size=1",
                 false,
                 5,
             ),
         ] {
-            assert_eq!(extract(line), Ok((skips, bump, "restore a.db --name=n1".to_owned())), "{line}");
+            assert_eq!(
+                extract(line),
+                Ok((skips, bump, "restore a.db --name=n1".to_owned())),
+                "{line}"
+            );
         }
-        assert_eq!(extract("--name restore"), Ok((false, 0, "--name restore".to_owned())));
+        assert_eq!(
+            extract("--name restore"),
+            Ok((false, 0, "--name restore".to_owned()))
+        );
     }
 
     #[test]

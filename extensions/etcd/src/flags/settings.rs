@@ -88,13 +88,19 @@ impl Settings {
     pub fn from_flags(flags: &Flags) -> Result<Self, Explanation> {
         let name = flags.value("name").to_owned();
         let advertised = |flag, listen_flag| {
-            let flag = if flags.given(flag).is_some() { flag } else { listen_flag };
+            let flag = if flags.given(flag).is_some() {
+                flag
+            } else {
+                listen_flag
+            };
             list(flag, flags.value(flag))
         };
         let (ports, peer_ports) = (ports::for_clients(flags)?, ports::for_peers(flags)?);
         let peer_urls = advertised("initial-advertise-peer-urls", "listen-peer-urls")?;
         let client_urls = advertised("advertise-client-urls", "listen-client-urls")?;
-        let data = flags.given("data-dir").map_or_else(|| format!("{name}.etcd").into(), PathBuf::from);
+        let data = flags
+            .given("data-dir")
+            .map_or_else(|| format!("{name}.etcd").into(), PathBuf::from);
         let node_config = node_config(flags)?;
         let mut warnings = Vec::new();
         Ok(Self {
@@ -115,7 +121,10 @@ impl Settings {
                 warnings: &mut warnings,
             }
             .peer_tls()?,
-            log: flags.given("wal-dir").map_or_else(|| data.clone(), PathBuf::from).join("log"),
+            log: flags
+                .given("wal-dir")
+                .map_or_else(|| data.clone(), PathBuf::from)
+                .join("log"),
             data,
             ports,
             peer_ports,
@@ -126,7 +135,12 @@ impl Settings {
             recovery: RecoveryFlags::from_flags(flags),
             node_config,
             retention: retention(flags, &mut warnings)?,
-            announcement: Announcement { name, peer_urls, client_urls, awaits_vote: false },
+            announcement: Announcement {
+                name,
+                peer_urls,
+                client_urls,
+                awaits_vote: false,
+            },
             warnings,
         })
     }
@@ -137,24 +151,38 @@ impl Settings {
     /// A message that names the flag and the remedy.
     pub fn local(flags: &Flags) -> Result<Vec<Self>, Explanation> {
         let ports = [("n1", 2379), ("n2", 22_379), ("n3", 32_379)];
-        let cluster = ports.map(|(name, port)| format!("{name}=http://127.0.0.1:{}", port + 1)).join(",");
+        let cluster = ports
+            .map(|(name, port)| format!("{name}=http://127.0.0.1:{}", port + 1))
+            .join(",");
         let data = flags.given("data-dir").unwrap_or("local.etcd");
         let member = |(name, port): (&str, u16)| {
-            let (client, peer) =
-                (format!("http://127.0.0.1:{port}"), format!("http://127.0.0.1:{}", port + 1));
+            let (client, peer) = (
+                format!("http://127.0.0.1:{port}"),
+                format!("http://127.0.0.1:{}", port + 1),
+            );
             let flags = flags.clone().with_value("name", name.to_owned());
             let flags = flags
                 .with_value("initial-cluster", cluster.clone())
                 .with_value("initial-cluster-state", "new".into());
-            let flags = flags.with_value("listen-client-urls", client).with_value("listen-peer-urls", peer);
+            let flags = flags
+                .with_value("listen-client-urls", client)
+                .with_value("listen-peer-urls", peer);
             let flags = flags.with_value("advertise-client-urls", String::new());
             let flags = flags.with_value("initial-advertise-peer-urls", String::new());
-            let wal = flags.given("wal-dir").map(|wal| format!("{wal}/{name}")).unwrap_or_default();
+            let wal = flags
+                .given("wal-dir")
+                .map(|wal| format!("{wal}/{name}"))
+                .unwrap_or_default();
             let mut settings = Self::from_flags(
-                &flags.with_value("data-dir", format!("{data}/{name}")).with_value("wal-dir", wal),
+                &flags
+                    .with_value("data-dir", format!("{data}/{name}"))
+                    .with_value("wal-dir", wal),
             )?;
             // The members share the memory of 1 process.
-            settings.server.quota_bytes.get_or_insert_with(|| ServerConfig::default_quota_bytes() / 3);
+            settings
+                .server
+                .quota_bytes
+                .get_or_insert_with(|| ServerConfig::default_quota_bytes() / 3);
             Ok(settings)
         };
         ports.into_iter().map(member).collect()
@@ -166,14 +194,18 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Exp
     let joins = match flags.value("initial-cluster-state") {
         "new" => false,
         "existing" => true,
-        other => return Err(format!("--initial-cluster-state={other}: write new or existing").into()),
+        other => {
+            return Err(format!("--initial-cluster-state={other}: write new or existing").into());
+        }
     };
     // A member may be listed several times, once for each of its URLs.
     let mut members: Vec<(String, Vec<String>)> = Vec::new();
     for part in program::list::split(flags.value("initial-cluster")) {
         let Some((listed, url)) = part.split_once('=') else {
-            return Err(Explanation::new(format!("--initial-cluster: {part:?} has no name"))
-                .with_remedy("write NAME=http://HOST:PORT"));
+            return Err(
+                Explanation::new(format!("--initial-cluster: {part:?} has no name"))
+                    .with_remedy("write NAME=http://HOST:PORT"),
+            );
         };
         let (listed, urls) = (listed.trim(), list("initial-cluster", url)?);
         match members.iter_mut().find(|(known, _)| known == listed) {
@@ -185,10 +217,13 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Exp
         members.push((name.to_owned(), peer_urls.to_vec()));
     }
     let id = |urls: &[String]| member_id(&cluster, urls);
-    let (_, listed_urls) = members.iter().find(|(listed, _)| listed == name).ok_or_else(|| {
-        Explanation::new("--initial-cluster does not list this member")
-            .with_remedy(format!("add {name}={}", peer_urls.join(",")))
-    })?;
+    let (_, listed_urls) = members
+        .iter()
+        .find(|(listed, _)| listed == name)
+        .ok_or_else(|| {
+            Explanation::new("--initial-cluster does not list this member")
+                .with_remedy(format!("add {name}={}", peer_urls.join(",")))
+        })?;
     if id(listed_urls) != id(peer_urls) {
         let cause = format!(
             "--initial-cluster lists {name} at {}, but --initial-advertise-peer-urls says {}",
@@ -198,8 +233,16 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Exp
         return Err(Explanation::new(cause).with_remedy("write the same URLs in both"));
     }
     let own_id = id(listed_urls);
-    let members: Vec<_> = members.iter().map(|(_, urls)| (id(urls), address(&urls[0]))).collect();
-    Ok(Origin { id: own_id, joins, members, cluster })
+    let members: Vec<_> = members
+        .iter()
+        .map(|(_, urls)| (id(urls), address(&urls[0])))
+        .collect();
+    Ok(Origin {
+        id: own_id,
+        joins,
+        members,
+        cluster,
+    })
 }
 
 fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
@@ -218,19 +261,25 @@ fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
         .snapshot_every_entries(SNAPSHOT_EVERY_ENTRIES)
         // etcd's request timeout, which its clients expect.
         .request_deadline(Duration::from_secs(5).saturating_add(election.saturating_mul(2)));
-    config.check().map_err(|error| format!("--heartbeat-interval or --election-timeout: {error}"))?;
+    config
+        .check()
+        .map_err(|error| format!("--heartbeat-interval or --election-timeout: {error}"))?;
     with_placement(config, flags)
 }
 
 /// Adds the options of leader placement to `config`.
 fn with_placement(mut config: NodeConfig, flags: &Flags) -> Result<NodeConfig, String> {
     let given = |flag: &str| Some(flags.value(flag).to_owned()).filter(|value| !value.is_empty());
-    let (priority, placement) = (flags.value("leader-priority"), flags.value("leader-placement"));
+    let (priority, placement) = (
+        flags.value("leader-priority"),
+        flags.value("leader-placement"),
+    );
     config.leader_priority = priority
         .parse()
         .map_err(|_| format!("--leader-priority={priority}: write a number from 0 to 255"))?;
-    config.leader_placement =
-        placement.parse().map_err(|remedy| format!("--leader-placement={placement}: {remedy}"))?;
+    config.leader_placement = placement
+        .parse()
+        .map_err(|remedy| format!("--leader-placement={placement}: {remedy}"))?;
     config.preferred_zone = given("preferred-zone");
     if let Some(zone) = given("zone") {
         config = config.zone(zone);
@@ -241,32 +290,50 @@ fn with_placement(mut config: NodeConfig, flags: &Flags) -> Result<NodeConfig, S
 
 fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, String> {
     let ((flag, lifetime), cost) = (token_lifetime(flags), flags.value("bcrypt-cost"));
-    let token_lifetime = duration::seconds(lifetime).ok().filter(|lifetime| lifetime.as_secs() > 0);
-    let token_lifetime = token_lifetime
-        .ok_or_else(|| format!("--{flag}={lifetime}: write a number of seconds, or a time such as 1h30m"))?;
-    let bcrypt_cost = cost.parse::<u32>().ok().filter(|cost| (4..=31).contains(cost));
+    let token_lifetime = duration::seconds(lifetime)
+        .ok()
+        .filter(|lifetime| lifetime.as_secs() > 0);
+    let token_lifetime = token_lifetime.ok_or_else(|| {
+        format!("--{flag}={lifetime}: write a number of seconds, or a time such as 1h30m")
+    })?;
+    let bcrypt_cost = cost
+        .parse::<u32>()
+        .ok()
+        .filter(|cost| (4..=31).contains(cost));
     let config = ServerConfig::default()
         .election_timeout(node_config.election_timeout_min)
         .token_lifetime(token_lifetime)
         .quota_bytes(super::quota::parse(flags.value("quota-backend-bytes"))?)
         .bcrypt_cost(
-            bcrypt_cost.ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,
+            bcrypt_cost
+                .ok_or_else(|| format!("--bcrypt-cost={cost}: write a number from 4 to 31"))?,
         );
-    config.check().map_err(|error| format!("--{flag}={lifetime}: {error}"))?;
+    config
+        .check()
+        .map_err(|error| format!("--{flag}={lifetime}: {error}"))?;
     Ok(super::gateway::configure(flags, config))
 }
 
 /// Returns the setting that determines the TTL of tokens, and its value. As in etcd, the option `ttl` of a JWT has priority.
 fn token_lifetime(flags: &Flags) -> (&'static str, &str) {
-    let options = flags.value("auth-token").strip_prefix("jwt,").unwrap_or_default();
-    match options.split(',').find_map(|option| option.strip_prefix("ttl=")) {
+    let options = flags
+        .value("auth-token")
+        .strip_prefix("jwt,")
+        .unwrap_or_default();
+    match options
+        .split(',')
+        .find_map(|option| option.strip_prefix("ttl="))
+    {
         Some(lifetime) => ("auth-token=jwt,ttl", lifetime),
         None => ("auth-token-ttl", flags.value("auth-token-ttl")),
     }
 }
 
 fn retention(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<Retention>, String> {
-    let (mode, amount) = (flags.value("auto-compaction-mode"), flags.value("auto-compaction-retention"));
+    let (mode, amount) = (
+        flags.value("auto-compaction-mode"),
+        flags.value("auto-compaction-retention"),
+    );
     let invalid = |remedy: &str| format!("--auto-compaction-retention={amount}: {remedy}");
     let retention = match mode {
         "periodic" => Retention::Time(duration::hours(amount).map_err(|remedy| invalid(&remedy))?),
@@ -278,10 +345,18 @@ fn retention(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<Retenti
             return Ok(None);
         }
         "revision" => Retention::Revisions(
-            size::count(amount).map_err(|_| invalid("write a number of revisions, such as 1000"))?,
+            size::count(amount)
+                .map_err(|_| invalid("write a number of revisions, such as 1000"))?,
         ),
-        _ => return Err(format!("--auto-compaction-mode={mode}: write periodic or revision")),
+        _ => {
+            return Err(format!(
+                "--auto-compaction-mode={mode}: write periodic or revision"
+            ));
+        }
     };
-    let is_off = matches!(retention, Retention::Time(Duration::ZERO) | Retention::Revisions(0));
+    let is_off = matches!(
+        retention,
+        Retention::Time(Duration::ZERO) | Retention::Revisions(0)
+    );
     Ok(Some(retention).filter(|_| !is_off))
 }

@@ -15,7 +15,10 @@ pub(super) struct Entry {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Effect {
     /// The flag is supported.
-    Supported { default: &'static str, help: &'static str },
+    Supported {
+        default: &'static str,
+        help: &'static str,
+    },
     /// The flag is ignored for this reason. Helm charts and unit files may keep setting it.
     Ignored(&'static str),
     /// The flag belongs to this server and is ignored for this reason. Its value is still validated.
@@ -25,27 +28,51 @@ pub(super) enum Effect {
 }
 
 const fn supported(name: &'static str, default: &'static str, help: &'static str) -> Entry {
-    Entry { name, is_switch: false, effect: Effect::Supported { default, help } }
+    Entry {
+        name,
+        is_switch: false,
+        effect: Effect::Supported { default, help },
+    }
 }
 
 const fn supported_switch(name: &'static str, default: &'static str, help: &'static str) -> Entry {
-    Entry { name, is_switch: true, effect: Effect::Supported { default, help } }
+    Entry {
+        name,
+        is_switch: true,
+        effect: Effect::Supported { default, help },
+    }
 }
 
 const fn ignored(name: &'static str, why: &'static str) -> Entry {
-    Entry { name, is_switch: false, effect: Effect::Ignored(why) }
+    Entry {
+        name,
+        is_switch: false,
+        effect: Effect::Ignored(why),
+    }
 }
 
 const fn ignored_switch(name: &'static str, why: &'static str) -> Entry {
-    Entry { name, is_switch: true, effect: Effect::Ignored(why) }
+    Entry {
+        name,
+        is_switch: true,
+        effect: Effect::Ignored(why),
+    }
 }
 
 const fn deprecated_switch(name: &'static str, why: &'static str) -> Entry {
-    Entry { name, is_switch: true, effect: Effect::Deprecated(why) }
+    Entry {
+        name,
+        is_switch: true,
+        effect: Effect::Deprecated(why),
+    }
 }
 
 const fn refused(name: &'static str, remedy: &'static str) -> Entry {
-    Entry { name, is_switch: false, effect: Effect::Refused(remedy) }
+    Entry {
+        name,
+        is_switch: false,
+        effect: Effect::Refused(remedy),
+    }
 }
 
 const NO_DATABASE_FILE: &str = "the state is in memory, and the log is rewritten as it grows";
@@ -58,10 +85,26 @@ const NO_VERSION_2: &str = "there is no version 2 of the interface; use version 
 pub(super) const TABLE: &[Entry] = &[
     supported("name", "default", "the member's name"),
     supported("data-dir", "", "the data directory; NAME.etcd unless given"),
-    supported("wal-dir", "", "the directory for the log and its snapshots; --data-dir unless given"),
-    supported("config-file", "", "a YAML file that replaces all other flags and variables"),
-    supported("engine", "raft", "raft, multi-paxos or paxos; the same on all members"),
-    supported("listen-client-urls", "http://localhost:2379", "the URLs to listen on for clients"),
+    supported(
+        "wal-dir",
+        "",
+        "the directory for the log and its snapshots; --data-dir unless given",
+    ),
+    supported(
+        "config-file",
+        "",
+        "a YAML file that replaces all other flags and variables",
+    ),
+    supported(
+        "engine",
+        "raft",
+        "raft, multi-paxos or paxos; the same on all members",
+    ),
+    supported(
+        "listen-client-urls",
+        "http://localhost:2379",
+        "the URLs to listen on for clients",
+    ),
     supported(
         "listen-client-http-urls",
         "",
@@ -72,20 +115,32 @@ pub(super) const TABLE: &[Entry] = &[
         "",
         "the URLs that clients connect to; as --listen-client-urls unless given",
     ),
-    supported("listen-peer-urls", "http://localhost:2380", "the URLs to listen on for other members"),
+    supported(
+        "listen-peer-urls",
+        "http://localhost:2380",
+        "the URLs to listen on for other members",
+    ),
     supported(
         "initial-advertise-peer-urls",
         "",
         "the URLs that other members connect to; as --listen-peer-urls unless given",
     ),
-    supported("peer-secret-file", "", "a file with a secret by which members authenticate each other"),
+    supported(
+        "peer-secret-file",
+        "",
+        "a file with a secret by which members authenticate each other",
+    ),
     supported(
         "peer-cert-file",
         "",
         "the certificate for other members, for the host of its URL; read again every 10 s",
     ),
     supported("peer-key-file", "", "the private key of that certificate"),
-    supported("peer-trusted-ca-file", "", "the authority that signs the certificates of all members"),
+    supported(
+        "peer-trusted-ca-file",
+        "",
+        "the authority that signs the certificates of all members",
+    ),
     supported_switch(
         "peer-client-cert-auth",
         "false",
@@ -96,9 +151,21 @@ pub(super) const TABLE: &[Entry] = &[
         "",
         "the certificate for dialling other members; --peer-cert-file unless given",
     ),
-    supported("peer-client-key-file", "", "the private key of that certificate"),
-    supported("peer-cert-allowed-cn", "", "the common names that the certificates of members may have"),
-    supported("peer-cert-allowed-hostname", "", "hosts, of which the certificate of a member must name one"),
+    supported(
+        "peer-client-key-file",
+        "",
+        "the private key of that certificate",
+    ),
+    supported(
+        "peer-cert-allowed-cn",
+        "",
+        "the common names that the certificates of members may have",
+    ),
+    supported(
+        "peer-cert-allowed-hostname",
+        "",
+        "hosts, of which the certificate of a member must name one",
+    ),
     supported_switch(
         "peer-auto-tls",
         "false",
@@ -114,7 +181,11 @@ pub(super) const TABLE: &[Entry] = &[
         "new",
         "new, or existing for a member that was added with `etcdctl member add`",
     ),
-    supported("initial-cluster-token", "etcd-cluster", "the cluster's name"),
+    supported(
+        "initial-cluster-token",
+        "etcd-cluster",
+        "the cluster's name",
+    ),
     supported_switch(
         "force-new-cluster",
         "false",
@@ -130,21 +201,37 @@ pub(super) const TABLE: &[Entry] = &[
         "false",
         "replaces a damaged log with the data of the other members",
     ),
-    supported("heartbeat-interval", "100", "milliseconds between a leader's heartbeats"),
+    supported(
+        "heartbeat-interval",
+        "100",
+        "milliseconds between a leader's heartbeats",
+    ),
     supported(
         "election-timeout",
         "1000",
         "milliseconds without a heartbeat after which another member starts an election",
     ),
     supported("zone", "", "this member's zone, for --preferred-zone"),
-    supported("preferred-zone", "", "the zone that should have the leader; the same on all members"),
-    supported("leader-priority", "0", "0 to 255; leadership moves to the member with the highest priority"),
+    supported(
+        "preferred-zone",
+        "",
+        "the zone that should have the leader; the same on all members",
+    ),
+    supported(
+        "leader-priority",
+        "0",
+        "0 to 255; leadership moves to the member with the highest priority",
+    ),
     supported(
         "leader-placement",
         "rank",
         "rank, or latency to move leadership also to where writes are quickest; the same on all members",
     ),
-    supported("auto-compaction-retention", "0", "how much history is kept, such as 30m; all of it with 0"),
+    supported(
+        "auto-compaction-retention",
+        "0",
+        "how much history is kept, such as 30m; all of it with 0",
+    ),
     supported(
         "auto-compaction-mode",
         "periodic",
@@ -155,8 +242,16 @@ pub(super) const TABLE: &[Entry] = &[
         "0",
         "the maximum memory of keys and history; about a third of the memory limit with 0",
     ),
-    supported("listen-metrics-urls", "", "further URLs for metrics and health alone"),
-    supported("cert-file", "", "the certificate for clients, in PEM; read again for each connection"),
+    supported(
+        "listen-metrics-urls",
+        "",
+        "further URLs for metrics and health alone",
+    ),
+    supported(
+        "cert-file",
+        "",
+        "the certificate for clients, in PEM; read again for each connection",
+    ),
     supported("key-file", "", "the private key of that certificate"),
     supported(
         "trusted-ca-file",
@@ -168,32 +263,88 @@ pub(super) const TABLE: &[Entry] = &[
         "false",
         "whether clients need a certificate, which then names their user",
     ),
-    supported("client-cert-allowed-cn", "", "the common names that client certificates may have"),
-    supported("client-cert-allowed-hostname", "", "hosts, of which a client certificate must name one"),
+    supported(
+        "client-cert-allowed-cn",
+        "",
+        "the common names that client certificates may have",
+    ),
+    supported(
+        "client-cert-allowed-hostname",
+        "",
+        "hosts, of which a client certificate must name one",
+    ),
     supported_switch(
         "auto-tls",
         "false",
         "whether to generate a self-signed certificate if no --cert-file is given",
     ),
-    supported("self-signed-cert-validity", "1", "years for which a generated certificate is valid"),
-    supported("tls-min-version", "TLS1.2", "the lowest version for clients: TLS1.2 or TLS1.3"),
-    supported("tls-max-version", "TLS1.3", "the highest version for clients"),
-    supported("cipher-suites", "", "the cipher suites of TLS 1.2; all with ECDHE and AEAD unless given"),
-    supported_switch("socket-reuse-port", "false", "whether other sockets may listen on the same ports"),
-    supported("max-request-bytes", "1572864", "the maximum size of a write request, up to 32 MiB"),
-    supported("max-txn-ops", "128", "the maximum number of operations in a transaction"),
+    supported(
+        "self-signed-cert-validity",
+        "1",
+        "years for which a generated certificate is valid",
+    ),
+    supported(
+        "tls-min-version",
+        "TLS1.2",
+        "the lowest version for clients: TLS1.2 or TLS1.3",
+    ),
+    supported(
+        "tls-max-version",
+        "TLS1.3",
+        "the highest version for clients",
+    ),
+    supported(
+        "cipher-suites",
+        "",
+        "the cipher suites of TLS 1.2; all with ECDHE and AEAD unless given",
+    ),
+    supported_switch(
+        "socket-reuse-port",
+        "false",
+        "whether other sockets may listen on the same ports",
+    ),
+    supported(
+        "max-request-bytes",
+        "1572864",
+        "the maximum size of a write request, up to 32 MiB",
+    ),
+    supported(
+        "max-txn-ops",
+        "128",
+        "the maximum number of operations in a transaction",
+    ),
     supported(
         "auth-token",
         "simple",
         "only the option ttl of jwt has an effect; members share their own key",
     ),
-    supported("auth-token-ttl", "86400", "seconds after its last use at which a token expires"),
-    supported("bcrypt-cost", "10", "the bcrypt cost of password hashes, from 4 to 31"),
+    supported(
+        "auth-token-ttl",
+        "86400",
+        "seconds after its last use at which a token expires",
+    ),
+    supported(
+        "bcrypt-cost",
+        "10",
+        "the bcrypt cost of password hashes, from 4 to 31",
+    ),
     deprecated_switch("busy-poll", "members do not busy-poll"),
     supported("log-level", "info", "error, warn, info, debug or trace"),
-    supported_switch("enable-grpc-gateway", "true", "serve the JSON gateway under /v3/"),
-    supported("cors", "*", "the origins whose web pages may read the gateway's responses"),
-    supported("host-whitelist", "*", "the host names under which the gateway serves requests without TLS"),
+    supported_switch(
+        "enable-grpc-gateway",
+        "true",
+        "serve the JSON gateway under /v3/",
+    ),
+    supported(
+        "cors",
+        "*",
+        "the origins whose web pages may read the gateway's responses",
+    ),
+    supported(
+        "host-whitelist",
+        "*",
+        "the host names under which the gateway serves requests without TLS",
+    ),
     supported("log-format", "text", "text or json"),
     ignored("snapshot-count", "a snapshot is taken after 256 MiB of log"),
     ignored("max-snapshots", NO_DATABASE_FILE),
@@ -204,25 +355,67 @@ pub(super) const TABLE: &[Entry] = &[
     ignored("bootstrap-defrag-threshold-megabytes", NO_DATABASE_FILE),
     ignored_switch("txn-mode-write-with-shared-buffer", NO_DATABASE_FILE),
     ignored_switch("stop-grpc-service-on-defrag", NO_DATABASE_FILE),
-    ignored("snapshot-catchup-entries", "16 MiB of log are kept behind a snapshot"),
-    ignored("max-learners", "there may be 1024 members, learners included"),
-    ignored("wait-cluster-ready-timeout", "the wait is 2 election timeouts"),
+    ignored(
+        "snapshot-catchup-entries",
+        "16 MiB of log are kept behind a snapshot",
+    ),
+    ignored(
+        "max-learners",
+        "there may be 1024 members, learners included",
+    ),
+    ignored(
+        "wait-cluster-ready-timeout",
+        "the wait is 2 election timeouts",
+    ),
     ignored("downgrade-check-time", "there are no downgrades"),
     ignored("v2-deprecation", NO_VERSION_2),
-    ignored("raft-read-timeout", "members detect unresponsive peers automatically"),
-    ignored("raft-write-timeout", "members detect unresponsive peers automatically"),
+    ignored(
+        "raft-read-timeout",
+        "members detect unresponsive peers automatically",
+    ),
+    ignored(
+        "raft-write-timeout",
+        "members detect unresponsive peers automatically",
+    ),
     ignored("max-concurrent-streams", "there is no limit"),
     ignored("grpc-keepalive-min-time", "clients may ping at any rate"),
-    ignored("grpc-keepalive-interval", "idle connections are pinged after 30 seconds"),
-    ignored("grpc-keepalive-timeout", "a ping times out after 30 seconds"),
-    ignored("watch-progress-notify-interval", "the interval is 5 seconds, as Kubernetes expects"),
+    ignored(
+        "grpc-keepalive-interval",
+        "idle connections are pinged after 30 seconds",
+    ),
+    ignored(
+        "grpc-keepalive-timeout",
+        "a ping times out after 30 seconds",
+    ),
+    ignored(
+        "watch-progress-notify-interval",
+        "the interval is 5 seconds, as Kubernetes expects",
+    ),
     ignored("warning-apply-duration", "slow commands are not logged"),
-    ignored("warning-unary-request-duration", "slow requests are not logged"),
-    ignored("compaction-batch-limit", "later writes free compacted history incrementally"),
-    ignored("compaction-sleep-interval", "later writes free compacted history incrementally"),
-    ignored("corrupt-check-time", "members whose data differs stop automatically"),
-    ignored("compact-hash-check-time", "members whose data differs stop automatically"),
-    ignored("feature-gates", "the feature gates concern etcd's own storage"),
+    ignored(
+        "warning-unary-request-duration",
+        "slow requests are not logged",
+    ),
+    ignored(
+        "compaction-batch-limit",
+        "later writes free compacted history incrementally",
+    ),
+    ignored(
+        "compaction-sleep-interval",
+        "later writes free compacted history incrementally",
+    ),
+    ignored(
+        "corrupt-check-time",
+        "members whose data differs stop automatically",
+    ),
+    ignored(
+        "compact-hash-check-time",
+        "members whose data differs stop automatically",
+    ),
+    ignored(
+        "feature-gates",
+        "the feature gates concern etcd's own storage",
+    ),
     ignored("logger", ALWAYS_ENABLED),
     ignored("log-outputs", STANDARD_ERROR),
     ignored("log-rotation-config-json", STANDARD_ERROR),
@@ -238,13 +431,28 @@ pub(super) const TABLE: &[Entry] = &[
     ignored_switch("pre-vote", ALWAYS_ENABLED),
     ignored_switch("strict-reconfig-check", ALWAYS_ENABLED),
     ignored_switch("initial-election-tick-advance", "elections begin at once"),
-    ignored_switch("initial-corrupt-check", "each record is checked when it is read"),
-    ignored_switch("compact-hash-check-enabled", "members whose data differs stop automatically"),
-    ignored_switch("enable-lease-checkpoint", "leases keep their time when another member leads"),
-    ignored_switch("enable-lease-checkpoint-persist", "leases keep their time when another member leads"),
+    ignored_switch(
+        "initial-corrupt-check",
+        "each record is checked when it is read",
+    ),
+    ignored_switch(
+        "compact-hash-check-enabled",
+        "members whose data differs stop automatically",
+    ),
+    ignored_switch(
+        "enable-lease-checkpoint",
+        "leases keep their time when another member leads",
+    ),
+    ignored_switch(
+        "enable-lease-checkpoint-persist",
+        "leases keep their time when another member leads",
+    ),
     ignored_switch("memory-mlock", "the system decides what it keeps in memory"),
     ignored_switch("enable-pprof", "the program is not written in Go"),
-    ignored_switch("unsafe-no-fsync", "every acknowledged write is synced to disk"),
+    ignored_switch(
+        "unsafe-no-fsync",
+        "every acknowledged write is synced to disk",
+    ),
     ignored_switch("enable-v2", NO_VERSION_2),
     ignored("proxy-failure-wait", NO_VERSION_2),
     ignored("proxy-refresh-interval", NO_VERSION_2),
@@ -256,7 +464,10 @@ pub(super) const TABLE: &[Entry] = &[
     ignored_switch("debug", "give --log-level=debug"),
     ignored("log-package-levels", "give --log-level"),
     ignored("log-output", STANDARD_ERROR),
-    refused("proxy", "there is no proxy for version 2 of the interface; write off"),
+    refused(
+        "proxy",
+        "there is no proxy for version 2 of the interface; write off",
+    ),
     refused(
         "peer-crl-file",
         "revoked certificates are not looked up; list the valid ones in --peer-cert-allowed-cn",
@@ -271,8 +482,14 @@ pub(super) const TABLE: &[Entry] = &[
         "revoked certificates are not looked up; sign new ones with another authority",
     ),
     ignored_switch("peer-skip-client-san-verification", ALWAYS_ENABLED),
-    ignored("client-cert-file", "the server opens no client connections to itself"),
-    ignored("client-key-file", "the server opens no client connections to itself"),
+    ignored(
+        "client-cert-file",
+        "the server opens no client connections to itself",
+    ),
+    ignored(
+        "client-key-file",
+        "the server opens no client connections to itself",
+    ),
     refused("enable-v2v3", NO_VERSION_2),
 ];
 
@@ -297,10 +514,16 @@ Flags are etcd's, also as variables such as ETCD_NAME:
     .to_owned();
     for entry in TABLE {
         if let Effect::Supported { default, help } = entry.effect {
-            let default = if default.is_empty() { String::new() } else { format!(" [{default}]") };
+            let default = if default.is_empty() {
+                String::new()
+            } else {
+                format!(" [{default}]")
+            };
             let _ = writeln!(text, "  --{:<29} {help}{default}", entry.name);
         }
     }
-    text.push_str("\nOther flags of etcd's have no effect here, or are refused with what to do instead.\n");
+    text.push_str(
+        "\nOther flags of etcd's have no effect here, or are refused with what to do instead.\n",
+    );
     text
 }

@@ -9,7 +9,9 @@ use super::*;
 
 fn read(arguments: &[&str], environment: &[(&str, &str)]) -> Result<Flags, String> {
     let arguments = arguments.iter().map(ToString::to_string);
-    let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+    let environment = environment
+        .iter()
+        .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
     match Action::read(arguments, environment)? {
         Action::Member(flags) | Action::Local(flags) | Action::Restore(_, flags) => Ok(flags),
         Action::Text(text) => Err(text),
@@ -22,12 +24,24 @@ fn settings(arguments: &[&str]) -> Result<Settings, String> {
 
 #[test]
 fn flag_in_any_spelling_is_parsed() {
-    for arguments in
-        [&["--name=n1"][..], &["-name=n1"], &["--name", "n1"], &["-name", "n1"], &["--name", " n1 "]]
-    {
-        assert_eq!(read(arguments, &[]).unwrap().value("name"), "n1", "{arguments:?}");
+    for arguments in [
+        &["--name=n1"][..],
+        &["-name=n1"],
+        &["--name", "n1"],
+        &["-name", "n1"],
+        &["--name", " n1 "],
+    ] {
+        assert_eq!(
+            read(arguments, &[]).unwrap().value("name"),
+            "n1",
+            "{arguments:?}"
+        );
     }
-    let both = read(&["--name=n1"], &[("ETCD_NAME", "n2"), ("ETCD_ELECTION_TIMEOUT", "500")]).unwrap();
+    let both = read(
+        &["--name=n1"],
+        &[("ETCD_NAME", "n2"), ("ETCD_ELECTION_TIMEOUT", "500")],
+    )
+    .unwrap();
     assert_eq!(
         (both.value("name"), both.value("election-timeout")),
         ("n1", "500"),
@@ -39,7 +53,11 @@ fn flag_in_any_spelling_is_parsed() {
 fn switch_without_value_is_true_and_other_words_are_rejected() {
     let is_on = |arguments| read(arguments, &[]).map(|flags| flags.is_on("client-cert-auth"));
     assert_eq!(is_on(&["--client-cert-auth"]), Ok(true));
-    for arguments in [&[][..], &["--client-cert-auth="], &["--client-cert-auth=false"]] {
+    for arguments in [
+        &[][..],
+        &["--client-cert-auth="],
+        &["--client-cert-auth=false"],
+    ] {
         assert_eq!(is_on(arguments), Ok(false), "{arguments:?}");
     }
     let error = is_on(&["--client-cert-auth=off"]).unwrap_err();
@@ -49,13 +67,29 @@ fn switch_without_value_is_true_and_other_words_are_rejected() {
 #[test]
 fn busy_poll_flag_is_validated_and_only_warns() {
     let default = settings(&[]).unwrap().server;
-    for (flag, warnings) in [("--busy-poll", 1), ("--busy-poll=false", 1), ("--busy-poll=", 0)] {
+    for (flag, warnings) in [
+        ("--busy-poll", 1),
+        ("--busy-poll=false", 1),
+        ("--busy-poll=", 0),
+    ] {
         let flags = read(&[flag], &[("ETCD_BUSY_POLL", "overridden")]).unwrap();
         assert_eq!(flags.warnings.len(), warnings, "{flag}");
-        assert!(flags.warnings.iter().all(|warning| warning.contains("is deprecated and has no effect")));
-        assert_eq!(Settings::from_flags(&flags).unwrap().server, default, "{flag}");
+        assert!(
+            flags
+                .warnings
+                .iter()
+                .all(|warning| warning.contains("is deprecated and has no effect"))
+        );
+        assert_eq!(
+            Settings::from_flags(&flags).unwrap().server,
+            default,
+            "{flag}"
+        );
     }
-    assert_eq!(settings(&["--busy-poll=off"]).unwrap_err(), r#"--busy-poll is "off": write true or false"#);
+    assert_eq!(
+        settings(&["--busy-poll=off"]).unwrap_err(),
+        r#"--busy-poll is "off": write true or false"#
+    );
 }
 
 #[test]
@@ -80,28 +114,53 @@ fn helm_chart_flags_are_parsed() {
     ]);
     let settings = settings.unwrap();
     let id = |url: &str| member_id("etcd-cluster-k8s", &[url.to_owned()]);
-    let members = [(id(urls), "10.0.0.1:2380"), (id("http://10.0.0.2:2380"), "10.0.0.2:2380")];
-    assert_eq!(settings.origin.members, members.map(|(id, address)| (id, address.to_owned())));
+    let members = [
+        (id(urls), "10.0.0.1:2380"),
+        (id("http://10.0.0.2:2380"), "10.0.0.2:2380"),
+    ];
+    assert_eq!(
+        settings.origin.members,
+        members.map(|(id, address)| (id, address.to_owned()))
+    );
     assert_eq!(settings.origin.id, id(urls));
     assert_eq!(
-        (&*settings.peer_ports[0].address, &*settings.ports[0].address),
+        (
+            &*settings.peer_ports[0].address,
+            &*settings.ports[0].address
+        ),
         ("0.0.0.0:2380", "0.0.0.0:2379")
     );
     assert_eq!(settings.announcement.client_urls, ["http://10.0.0.1:2379"]);
-    assert_eq!(settings.retention, Some(Retention::Time(Duration::from_secs(3600))));
+    assert_eq!(
+        settings.retention,
+        Some(Retention::Time(Duration::from_secs(3600)))
+    );
 }
 
 #[test]
 fn invalid_flag_error_names_flag_and_remedy() {
     for (arguments, expected) in [
-        (&["--lisen-client-urls=http://a:1"][..], "--lisen-client-urls is not a flag"),
+        (
+            &["--lisen-client-urls=http://a:1"][..],
+            "--lisen-client-urls is not a flag",
+        ),
         (&["--proxy=on"], "--proxy is not supported"),
         (&["--config-file=/nowhere"], "--config-file=/nowhere: "),
-        (&["--max-txn-ops=0"], "--max-txn-ops=0: write a number above 0"),
-        (&["--listen-client-urls=unix://"], "write unix:///PATH"),
-        (&["--listen-client-http-urls=http://localhost:2379"], "choose another port"),
         (
-            &["--listen-peer-urls=https://a:1", "--peer-auto-tls", "--peer-cert-allowed-cn=a"],
+            &["--max-txn-ops=0"],
+            "--max-txn-ops=0: write a number above 0",
+        ),
+        (&["--listen-client-urls=unix://"], "write unix:///PATH"),
+        (
+            &["--listen-client-http-urls=http://localhost:2379"],
+            "choose another port",
+        ),
+        (
+            &[
+                "--listen-peer-urls=https://a:1",
+                "--peer-auto-tls",
+                "--peer-cert-allowed-cn=a",
+            ],
             "--peer-trusted-ca-file",
         ),
         (
@@ -115,13 +174,22 @@ fn invalid_flag_error_names_flag_and_remedy() {
         ),
         (&["serve"], "\"serve\" is not a flag"),
         (&["--name"], "--name needs a value: --name=VALUE"),
-        (&["--engine=zab"], "--engine=zab: write raft, multi-paxos or paxos"),
-        (&["--listen-client-urls=https://a:1"], "an https:// URL needs --cert-file and --key-file"),
+        (
+            &["--engine=zab"],
+            "--engine=zab: write raft, multi-paxos or paxos",
+        ),
+        (
+            &["--listen-client-urls=https://a:1"],
+            "an https:// URL needs --cert-file and --key-file",
+        ),
         (
             &["--listen-peer-urls=https://a:1"],
             "needs --peer-cert-file and --peer-key-file, or --peer-auto-tls",
         ),
-        (&["--listen-client-urls=http://a"], "--listen-client-urls: \"a\" is no address"),
+        (
+            &["--listen-client-urls=http://a"],
+            "--listen-client-urls: \"a\" is no address",
+        ),
         (
             &["--initial-cluster=n1=http://a:1"],
             "does not list this member; add default=http://localhost:2380",
@@ -129,31 +197,70 @@ fn invalid_flag_error_names_flag_and_remedy() {
         (&["--initial-cluster=default=http://a:1"], "write the same"),
         (&["--initial-cluster=http://a:1"], "has no name"),
         (&["--initial-cluster-state=old"], "write new or existing"),
-        (&["--heartbeat-interval=1x"], "--heartbeat-interval=1x: write a number of milliseconds"),
-        (&["--heartbeat-interval=900"], "--heartbeat-interval or --election-timeout"),
-        (&["--leader-priority=256"], "--leader-priority=256: write a number from 0 to 255"),
-        (&["--leader-placement=near"], "--leader-placement=near: write rank or latency"),
-        (&["--auto-compaction-retention=soon"], "write a time, such as 30m"),
+        (
+            &["--heartbeat-interval=1x"],
+            "--heartbeat-interval=1x: write a number of milliseconds",
+        ),
+        (
+            &["--heartbeat-interval=900"],
+            "--heartbeat-interval or --election-timeout",
+        ),
+        (
+            &["--leader-priority=256"],
+            "--leader-priority=256: write a number from 0 to 255",
+        ),
+        (
+            &["--leader-placement=near"],
+            "--leader-placement=near: write rank or latency",
+        ),
+        (
+            &["--auto-compaction-retention=soon"],
+            "write a time, such as 30m",
+        ),
     ] {
         let refused = settings(arguments).unwrap_err();
         assert!(refused.contains(expected), "{refused}");
     }
-    assert!(read(&["--help"], &[]).unwrap_err().contains("--initial-cluster "));
+    assert!(
+        read(&["--help"], &[])
+            .unwrap_err()
+            .contains("--initial-cluster ")
+    );
 }
 
 #[test]
 fn placement_flags_set_node_config() {
-    let flags = ["--zone=a", "--preferred-zone=b", "--leader-priority=7", "--leader-placement", "latency"];
-    let expected = settings(&[]).unwrap().node_config.zone("a").preferred_zone(Some("b".to_owned()));
-    let expected = expected.leader_priority(7).leader_placement(quorate::config::LeaderPlacement::Latency);
+    let flags = [
+        "--zone=a",
+        "--preferred-zone=b",
+        "--leader-priority=7",
+        "--leader-placement",
+        "latency",
+    ];
+    let expected = settings(&[])
+        .unwrap()
+        .node_config
+        .zone("a")
+        .preferred_zone(Some("b".to_owned()));
+    let expected = expected
+        .leader_priority(7)
+        .leader_placement(quorate::config::LeaderPlacement::Latency);
     assert_eq!(settings(&flags).unwrap().node_config, expected);
 }
 
 #[test]
 fn ignored_flag_or_unknown_variable_only_warns() {
     let flags = read(&["--max-wals=5"], &[("ETCD_SERVICE_HOST", "10.0.0.1")]).unwrap();
-    assert!(flags.warnings[0].contains("--max-wals has no effect here"), "{:?}", flags.warnings);
-    assert!(flags.warnings[1].contains("ETCD_SERVICE_HOST names no flag"), "{:?}", flags.warnings);
+    assert!(
+        flags.warnings[0].contains("--max-wals has no effect here"),
+        "{:?}",
+        flags.warnings
+    );
+    assert!(
+        flags.warnings[1].contains("ETCD_SERVICE_HOST names no flag"),
+        "{:?}",
+        flags.warnings
+    );
 }
 
 #[test]
@@ -188,7 +295,12 @@ fn local_members_share_initial_cluster() {
     assert_eq!(members.len(), 3);
     for member in &members {
         assert_eq!(member.origin.members, members[0].origin.members);
-        assert!(member.origin.members.contains(&(member.origin.id, member.peer_ports[0].address.clone())));
+        assert!(
+            member
+                .origin
+                .members
+                .contains(&(member.origin.id, member.peer_ports[0].address.clone()))
+        );
     }
     assert_eq!(members[1].ports[0].address, "127.0.0.1:22379");
     assert_eq!(members[2].data, std::path::Path::new("d/n3"));
@@ -206,34 +318,75 @@ fn values_with_units_and_short_addresses_are_parsed() {
     ])
     .unwrap();
     assert_eq!(settings.node_config.heartbeat, Duration::from_millis(50));
-    assert_eq!(settings.node_config.election_timeout_min, Duration::from_millis(1500));
+    assert_eq!(
+        settings.node_config.election_timeout_min,
+        Duration::from_millis(1500)
+    );
     assert_eq!(settings.server.token_lifetime, Duration::from_secs(5400));
-    assert_eq!(settings.retention, Some(Retention::Time(Duration::from_secs(86_400))));
-    let addresses: Vec<_> = settings.ports.iter().map(|port| port.address.as_str()).collect();
+    assert_eq!(
+        settings.retention,
+        Some(Retention::Time(Duration::from_secs(86_400)))
+    );
+    let addresses: Vec<_> = settings
+        .ports
+        .iter()
+        .map(|port| port.address.as_str())
+        .collect();
     assert_eq!(addresses, ["0.0.0.0:2379", "[::1]:2381"]);
     assert_eq!(settings.origin.members.len(), 2);
 }
 
 #[test]
 fn token_ttl_in_jwt_options_has_priority() {
-    let lifetime =
-        |token| settings(&["--auth-token-ttl=60", token]).map(|it| it.server.token_lifetime.as_secs());
-    assert_eq!(lifetime("--auth-token=jwt,priv-key=key.pem,sign-method=RS256,ttl=10m"), Ok(600));
+    let lifetime = |token| {
+        settings(&["--auth-token-ttl=60", token]).map(|it| it.server.token_lifetime.as_secs())
+    };
+    assert_eq!(
+        lifetime("--auth-token=jwt,priv-key=key.pem,sign-method=RS256,ttl=10m"),
+        Ok(600)
+    );
     assert_eq!(lifetime("--auth-token=jwt,priv-key=key.pem"), Ok(60));
     assert_eq!(lifetime("--auth-token=simple"), Ok(60));
-    assert!(lifetime("--auth-token=jwt,ttl=soon").unwrap_err().contains("ttl=soon: write"));
+    assert!(
+        lifetime("--auth-token=jwt,ttl=soon")
+            .unwrap_err()
+            .contains("ttl=soon: write")
+    );
 }
 
 #[test]
 fn value_without_full_effect_only_warns() {
     for (arguments, expected) in [
-        (&["--cert-file=server.crt"][..], "write https:// in --listen-client-urls"),
-        (&["--peer-cert-file=peer.crt"], "write https:// in --listen-peer-urls"),
-        (&["--max-request-bytes=1gb"], "up to 33554432 bytes"),
-        (&["--auto-compaction-mode=revision", "--auto-compaction-retention=5m"], "compacts nothing"),
-        (&["--listen-client-urls=https://a:1", "--auto-tls", "--tls-min-version=1"], "is taken as TLS1.3"),
         (
-            &["--listen-client-urls=https://a:1", "--auto-tls", "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA"],
+            &["--cert-file=server.crt"][..],
+            "write https:// in --listen-client-urls",
+        ),
+        (
+            &["--peer-cert-file=peer.crt"],
+            "write https:// in --listen-peer-urls",
+        ),
+        (&["--max-request-bytes=1gb"], "up to 33554432 bytes"),
+        (
+            &[
+                "--auto-compaction-mode=revision",
+                "--auto-compaction-retention=5m",
+            ],
+            "compacts nothing",
+        ),
+        (
+            &[
+                "--listen-client-urls=https://a:1",
+                "--auto-tls",
+                "--tls-min-version=1",
+            ],
+            "is taken as TLS1.3",
+        ),
+        (
+            &[
+                "--listen-client-urls=https://a:1",
+                "--auto-tls",
+                "--cipher-suites=TLS_RSA_WITH_RC4_128_SHA",
+            ],
             "no suite",
         ),
     ] {
@@ -249,8 +402,10 @@ fn value_without_full_effect_only_warns() {
 fn listen_urls_of_same_address_become_one_port() {
     let urls = "--listen-client-urls=http://a:1,https://a:1,unix:///run/A,unixs://b:1,UNIX:c/d";
     let ports = settings(&[urls, "--auto-tls"]).unwrap().ports;
-    let ports: Vec<_> =
-        ports.iter().map(|port| (&*port.address, port.accepts_plaintext, port.accepts_tls)).collect();
+    let ports: Vec<_> = ports
+        .iter()
+        .map(|port| (&*port.address, port.accepts_plaintext, port.accepts_tls))
+        .collect();
     assert_eq!(
         ports,
         [
@@ -280,8 +435,12 @@ client-transport-security:
   cert-file: server.crt",
     )
     .unwrap();
-    let values = ["name", "data-dir", "client-cert-auth", "cert-file"].map(|flag| flags.value(flag));
-    assert_eq!((values, &flags.warnings[..]), (["first", "merged", "true", "server.crt"], &[][..]));
+    let values =
+        ["name", "data-dir", "client-cert-auth", "cert-file"].map(|flag| flags.value(flag));
+    assert_eq!(
+        (values, &flags.warnings[..]),
+        (["first", "merged", "true", "server.crt"], &[][..])
+    );
     assert!(from_yaml("<<: text").is_err_and(|error| error.contains("<< of f is not a mapping")));
 }
 
@@ -290,19 +449,38 @@ fn config_file_replaces_flags_and_variables() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "\u{feff}name: filed\r\n").unwrap();
     let path = file.path().to_str().unwrap();
-    let flags =
-        read(&["--name=a", "--discovery=b"], &[("ETCD_CONFIG_FILE", path), ("ETCD_ZONE", "c")]).unwrap();
-    assert_eq!((flags.value("name"), flags.value("zone"), flags.warnings.len()), ("filed", "", 3));
-    let flags = read(&["restore", "snapshot", "--config-file", path, "--zone=c"], &[]).unwrap();
+    let flags = read(
+        &["--name=a", "--discovery=b"],
+        &[("ETCD_CONFIG_FILE", path), ("ETCD_ZONE", "c")],
+    )
+    .unwrap();
+    assert_eq!(
+        (
+            flags.value("name"),
+            flags.value("zone"),
+            flags.warnings.len()
+        ),
+        ("filed", "", 3)
+    );
+    let flags = read(
+        &["restore", "snapshot", "--config-file", path, "--zone=c"],
+        &[],
+    )
+    .unwrap();
     assert_eq!((flags.value("name"), flags.value("zone")), ("filed", "c"));
 }
 
 #[test]
 fn config_file_has_key_for_every_supported_flag() {
-    for entry in TABLE.iter().filter(|entry| matches!(entry.effect, Effect::Supported { .. })) {
+    for entry in TABLE
+        .iter()
+        .filter(|entry| matches!(entry.effect, Effect::Supported { .. }))
+    {
         let mut flags = from_yaml(&format!("{}: true", entry.name)).unwrap();
-        if let Some((_, place)) =
-            flags.warnings.first().and_then(|warning| warning.split_once("write it as "))
+        if let Some((_, place)) = flags
+            .warnings
+            .first()
+            .and_then(|warning| warning.split_once("write it as "))
         {
             let (key, section) = place.split_once(" in the section ").unwrap();
             flags = from_yaml(&format!("{section}:\n  {key}: true")).unwrap();
@@ -315,16 +493,31 @@ fn config_file_has_key_for_every_supported_flag() {
 fn config_file_values_of_any_type_are_read() {
     let text = "Name: 7\ndata-dir:\ncert-file: a\nunknown: {a: b}\nclient-transport-security:\npeer-transport-security: {auto-tls: Yes, allowed-cn: [a b, c]}";
     let flags = from_yaml(text).unwrap();
-    let values = ["name", "data-dir", "cert-file", "peer-auto-tls", "peer-cert-allowed-cn"]
-        .map(|flag| flags.value(flag));
-    assert_eq!((values, flags.warnings.len()), (["7", "", "", "true", "a b,c"], 2));
-    assert_eq!(from_yaml(r#"{"name": "json"}"#).unwrap().value("name"), "json");
+    let values = [
+        "name",
+        "data-dir",
+        "cert-file",
+        "peer-auto-tls",
+        "peer-cert-allowed-cn",
+    ]
+    .map(|flag| flags.value(flag));
+    assert_eq!(
+        (values, flags.warnings.len()),
+        (["7", "", "", "true", "a b,c"], 2)
+    );
+    assert_eq!(
+        from_yaml(r#"{"name": "json"}"#).unwrap().value("name"),
+        "json"
+    );
     for (text, expected) in [
         ("name: [", "f is not valid YAML"),
         ("ETCD_NAME=a", "f is not a mapping"),
         ("name: {a: b}", "name in f has nested values"),
         ("discovery-srv: a", "discovery-srv in f is not supported"),
-        ("socket-options: {reuse-port: 2}", "socket-options.reuse-port in f is \"2\""),
+        (
+            "socket-options: {reuse-port: 2}",
+            "socket-options.reuse-port in f is \"2\"",
+        ),
     ] {
         assert!(from_yaml(text).unwrap_err().contains(expected), "{text}");
     }

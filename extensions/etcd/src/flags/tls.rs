@@ -10,8 +10,11 @@ use super::ports::Port;
 use super::url::{host, is_encrypted};
 
 /// The files in which systems keep the public authorities.
-const SYSTEM_AUTHORITIES: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+const SYSTEM_AUTHORITIES: [&str; 3] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/cert.pem",
+];
 /// Maximum lifetime of a generated certificate. X.509 has no year after 9999.
 const YEARS_MAX: u16 = 1000;
 
@@ -52,39 +55,58 @@ pub(super) struct Side<'a> {
 impl Side<'_> {
     /// Returns the settings of the client ports, or `None` if none has TLS.
     pub(super) fn client_tls(mut self) -> Result<Option<ClientTlsSettings>, Explanation> {
-        let Some((mut config, self_signed)) = self.certificates("", "client")? else { return Ok(None) };
+        let Some((mut config, self_signed)) = self.certificates("", "client")? else {
+            return Ok(None);
+        };
         config.allowed_common_names = self.names("client-cert-allowed-cn", &config)?;
         config.allowed_hosts = self.names("client-cert-allowed-hostname", &config)?;
         self.restrict_versions(&mut config)?;
         let names_users = config.authority.is_some() && self.flags.is_on("client-cert-auth");
-        Ok(Some(ClientTlsSettings { config, names_users, self_signed }))
+        Ok(Some(ClientTlsSettings {
+            config,
+            names_users,
+            self_signed,
+        }))
     }
 
     /// Returns the settings of the peer ports, or `None` if none has TLS.
     pub(super) fn peer_tls(mut self) -> Result<Option<PeerTlsSettings>, String> {
-        let Some((mut port, self_signed)) = self.certificates("peer-", "peer")? else { return Ok(None) };
+        let Some((mut port, self_signed)) = self.certificates("peer-", "peer")? else {
+            return Ok(None);
+        };
         port.allowed_common_names = self.names("peer-cert-allowed-cn", &port)?;
         port.allowed_hosts = self.names("peer-cert-allowed-hostname", &port)?;
         let mut config = PeerTlsConfig::new(port);
-        config.client_identity = match (self.file("peer-client-cert-file"), self.file("peer-client-key-file"))
-        {
+        config.client_identity = match (
+            self.file("peer-client-cert-file"),
+            self.file("peer-client-key-file"),
+        ) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
             _ => {
                 return Err(
-                    "give both --peer-client-cert-file and --peer-client-key-file, or neither".to_owned()
+                    "give both --peer-client-cert-file and --peer-client-key-file, or neither"
+                        .to_owned(),
                 );
             }
         };
         if config.dialled_authority.is_none() && self_signed.is_none() {
             // As in etcd, the system's authorities apply. Without any, only the member's own certificate is trusted.
-            let files = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from).into_iter();
-            let system = files.chain(SYSTEM_AUTHORITIES.map(PathBuf::from)).find(|file| file.exists());
+            let files = std::env::var_os("SSL_CERT_FILE")
+                .map(PathBuf::from)
+                .into_iter();
+            let system = files
+                .chain(SYSTEM_AUTHORITIES.map(PathBuf::from))
+                .find(|file| file.exists());
             config.dialled_authority = system.or_else(|| Some(config.port.certificate.clone()));
         }
         let dials_plaintext = self.ports.iter().any(|port| port.accepts_plaintext)
             && self.advertised_urls.iter().any(|url| !is_encrypted(url));
-        Ok(Some(PeerTlsSettings { config, dials_plaintext, self_signed }))
+        Ok(Some(PeerTlsSettings {
+            config,
+            dials_plaintext,
+            self_signed,
+        }))
     }
 
     /// Returns the files that the flags with `prefix` name. `side` is `client` or `peer`.
@@ -93,8 +115,8 @@ impl Side<'_> {
         prefix: &str,
         side: &str,
     ) -> Result<Option<(TlsConfig, Option<SelfSigned>)>, String> {
-        let [certificate, key, authority] =
-            ["cert-file", "key-file", "trusted-ca-file"].map(|flag| self.file(&format!("{prefix}{flag}")));
+        let [certificate, key, authority] = ["cert-file", "key-file", "trusted-ca-file"]
+            .map(|flag| self.file(&format!("{prefix}{flag}")));
         let is_on = |flag| self.flags.is_on(&format!("{prefix}{flag}"));
         let (is_automatic, needs_certificate) = (is_on("auto-tls"), is_on("client-cert-auth"));
         if !self.ports.iter().any(|port| port.accepts_tls) {
@@ -136,11 +158,20 @@ impl Side<'_> {
 
     fn self_signed(&self) -> Result<SelfSigned, String> {
         let years = self.flags.value("self-signed-cert-validity");
-        let parsed = years.parse::<u16>().ok().filter(|years| *years <= YEARS_MAX);
+        let parsed = years
+            .parse::<u16>()
+            .ok()
+            .filter(|years| *years <= YEARS_MAX);
         let years = parsed.ok_or_else(|| {
-            format!("--self-signed-cert-validity={years}: write a number of years, up to {YEARS_MAX}")
+            format!(
+                "--self-signed-cert-validity={years}: write a number of years, up to {YEARS_MAX}"
+            )
         })?;
-        let addresses = self.ports.iter().map(|port| &port.address).chain(self.advertised_urls);
+        let addresses = self
+            .ports
+            .iter()
+            .map(|port| &port.address)
+            .chain(self.advertised_urls);
         let mut hosts: Vec<_> = addresses
             .map(|address| host(address))
             .chain(["localhost", "127.0.0.1", "::1"])
@@ -148,7 +179,10 @@ impl Side<'_> {
             .collect();
         hosts.sort_unstable();
         hosts.dedup();
-        Ok(SelfSigned { hosts, years: years.max(1) })
+        Ok(SelfSigned {
+            hosts,
+            years: years.max(1),
+        })
     }
 
     fn file(&self, flag: &str) -> Option<PathBuf> {
@@ -157,10 +191,19 @@ impl Side<'_> {
 
     /// Returns the allowed names in `flag`. A common name may contain spaces.
     fn names(&self, flag: &str, config: &TlsConfig) -> Result<Vec<String>, String> {
-        let names = self.flags.value(flag).split(',').map(str::trim).filter(|name| !name.is_empty());
+        let names = self
+            .flags
+            .value(flag)
+            .split(',')
+            .map(str::trim)
+            .filter(|name| !name.is_empty());
         let names: Vec<_> = names.map(str::to_owned).collect();
         if config.authority.is_none() && !names.is_empty() {
-            let prefix = if flag.starts_with("peer-") { "peer-" } else { "" };
+            let prefix = if flag.starts_with("peer-") {
+                "peer-"
+            } else {
+                ""
+            };
             return Err(format!(
                 "--{flag} needs --{prefix}cert-file, --{prefix}key-file and --{prefix}trusted-ca-file"
             ));
@@ -173,8 +216,10 @@ impl Side<'_> {
         config.allows_tls13 = !self.is_tls12("tls-max-version");
         config.cipher_suites = program::list::split(self.flags.value("cipher-suites"));
         if !config.allows_tls12 && !config.allows_tls13 {
-            return Err(Explanation::new("--tls-min-version is above --tls-max-version")
-                .with_remedy("leave out either"));
+            return Err(
+                Explanation::new("--tls-min-version is above --tls-max-version")
+                    .with_remedy("leave out either"),
+            );
         }
         if config.allows_tls12 && !config.offers_tls12() {
             let problem = Explanation::new("--cipher-suites leaves TLS 1.2 no suite").with_remedy(
@@ -193,7 +238,9 @@ impl Side<'_> {
         let value = self.flags.value(flag);
         let version = value.to_ascii_uppercase();
         if !matches!(&*version, "TLS1.2" | "TLS1.3") {
-            self.warnings.push(format!("--{flag}={value} is taken as TLS1.3; write TLS1.2 or TLS1.3"));
+            self.warnings.push(format!(
+                "--{flag}={value} is taken as TLS1.3; write TLS1.2 or TLS1.3"
+            ));
         }
         version == "TLS1.2"
     }

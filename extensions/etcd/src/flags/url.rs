@@ -13,11 +13,13 @@ const UNIX: &str = "unix://";
 pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Explanation> {
     let urls = program::list::split(text);
     let is_listener = flag.starts_with("listen-");
-    let urls =
-        urls.iter().map(|url| normalize(url, is_listener).map_err(|problem| format!("--{flag}: {problem}")));
+    let urls = urls
+        .iter()
+        .map(|url| normalize(url, is_listener).map_err(|problem| format!("--{flag}: {problem}")));
     let urls: Vec<String> = urls.collect::<Result<_, _>>()?;
     if urls.is_empty() {
-        return Err(Explanation::new(format!("--{flag} names no URL")).with_remedy("write http://HOST:PORT"));
+        return Err(Explanation::new(format!("--{flag} names no URL"))
+            .with_remedy("write http://HOST:PORT"));
     }
     Ok(urls)
 }
@@ -25,7 +27,9 @@ pub(super) fn list(flag: &str, text: &str) -> Result<Vec<String>, Explanation> {
 /// Normalizes a URL. All members must agree on the result, because they derive member IDs from it. Only a listener may be a port alone.
 fn normalize(url: &str, is_listener: bool) -> Result<String, String> {
     // `unix:2379` is a host and a port.
-    if let Some((scheme, path)) = url.split_once(':').filter(|(_, rest)| rest.parse::<u16>().is_err())
+    if let Some((scheme, path)) = url
+        .split_once(':')
+        .filter(|(_, rest)| rest.parse::<u16>().is_err())
         && let scheme @ ("unix" | "unixs") = &*scheme.to_ascii_lowercase()
     {
         return match path.strip_prefix("//").unwrap_or(path) {

@@ -26,8 +26,18 @@ pub(crate) struct Client {
 }
 
 /// Returns the response that rejects the request, if the client may not use the gateway.
-pub(super) fn refusal(member: &Member, client: Client, request: &Request<Body>) -> Option<Response<Body>> {
-    let text = |status, text: String| Some(response(status, "text/plain; charset=utf-8", Body::new(text)));
+pub(super) fn refusal(
+    member: &Member,
+    client: Client,
+    request: &Request<Body>,
+) -> Option<Response<Body>> {
+    let text = |status, text: String| {
+        Some(response(
+            status,
+            "text/plain; charset=utf-8",
+            Body::new(text),
+        ))
+    };
     if client.has_user && member.accounts().is_enabled() {
         // A browser presents its certificate on behalf of any web page, so a certificate must not identify a user here.
         return text(StatusCode::BAD_REQUEST, COMMON_NAME.to_owned());
@@ -38,10 +48,14 @@ pub(super) fn refusal(member: &Member, client: Client, request: &Request<Body>) 
         return None;
     }
     let host = host(request).unwrap_or_default();
-    if whitelist.iter().any(|allowed| allowed.eq_ignore_ascii_case(&host)) {
+    if whitelist
+        .iter()
+        .any(|allowed| allowed.eq_ignore_ascii_case(&host))
+    {
         return None;
     }
-    let reason = format!("the host {host:?} is not allowed: add it to --host-whitelist, or use TLS\n");
+    let reason =
+        format!("the host {host:?} is not allowed: add it to --host-whitelist, or use TLS\n");
     text(StatusCode::MISDIRECTED_REQUEST, reason)
 }
 
@@ -66,10 +80,18 @@ pub(super) fn cors_headers(config: &ServerConfig, headers: &HeaderMap) -> Header
             .filter(|origin| config.cors_origins.iter().any(|allowed| allowed == *origin))
             .cloned()
     };
-    let Some(origin) = origin else { return HeaderMap::new() };
+    let Some(origin) = origin else {
+        return HeaderMap::new();
+    };
     HeaderMap::from_iter([
         (ACCESS_CONTROL_ALLOW_ORIGIN, origin),
-        (ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE")),
-        (ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static("accept, content-type, authorization")),
+        (
+            ACCESS_CONTROL_ALLOW_METHODS,
+            HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE"),
+        ),
+        (
+            ACCESS_CONTROL_ALLOW_HEADERS,
+            HeaderValue::from_static("accept, content-type, authorization"),
+        ),
     ])
 }

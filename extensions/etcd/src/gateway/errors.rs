@@ -15,8 +15,7 @@ const CLIENT_CLOSED_REQUEST: u16 = 499;
 
 /// Returns the response to a failed unary call.
 pub(super) fn unary(status: &Status) -> Response<Body> {
-    let error =
-        json!({"code": i32::from(status.code()), "error": status.message(), "message": status.message()});
+    let error = json!({"code": i32::from(status.code()), "error": status.message(), "message": status.message()});
     let mut response = json_response(http_status(status.code()), Body::new(error.to_string()));
     if status.code() == Code::Unauthenticated
         && let Ok(challenge) = HeaderValue::from_str(status.message())
@@ -47,8 +46,12 @@ pub(super) fn last_line(status: &Status) -> String {
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,
-        Code::Cancelled => StatusCode::from_u16(CLIENT_CLOSED_REQUEST).unwrap_or(StatusCode::REQUEST_TIMEOUT),
-        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Cancelled => {
+            StatusCode::from_u16(CLIENT_CLOSED_REQUEST).unwrap_or(StatusCode::REQUEST_TIMEOUT)
+        }
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => {
+            StatusCode::BAD_REQUEST
+        }
         Code::Unauthenticated => StatusCode::UNAUTHORIZED,
         Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::NotFound => StatusCode::NOT_FOUND,

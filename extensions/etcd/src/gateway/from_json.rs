@@ -27,7 +27,8 @@ const INEXACT_FLOAT_MIN: f64 = 9_007_199_254_740_992.0;
 
 /// Encodes the JSON object at the start of `json` as a `message`. Ignores any text after the object.
 pub(super) fn encode(message: &MessageDescriptor, json: &[u8]) -> Result<Vec<u8>, Status> {
-    let encoded = serde_json::Deserializer::from_slice(json).deserialize_map(MessageVisitor(message));
+    let encoded =
+        serde_json::Deserializer::from_slice(json).deserialize_map(MessageVisitor(message));
     encoded.map_err(|error| Status::invalid_argument(format!("invalid JSON request: {error}")))
 }
 
@@ -60,7 +61,10 @@ impl<'de> Visitor<'de> for MessageVisitor<'_> {
                 **other == field || oneof.is_some() && other.containing_oneof() == oneof
             };
             if let Some(other) = given.iter().find(excludes) {
-                return Err(Error::custom(format!("give only one of {:?} and {key:?}", schema::name(other))));
+                return Err(Error::custom(format!(
+                    "give only one of {:?} and {key:?}",
+                    schema::name(other)
+                )));
             }
             given.push(field);
         }
@@ -101,7 +105,9 @@ impl FieldVisitor<'_> {
             Kind::Int64 => i64::try_from(value).ok().map(i64::cast_unsigned),
             Kind::Uint64 => u64::try_from(value).ok(),
             Kind::Uint32 => u32::try_from(value).ok().map(u64::from),
-            Kind::Enum(_) => i32::try_from(value).ok().map(|value| i64::from(value).cast_unsigned()),
+            Kind::Enum(_) => i32::try_from(value)
+                .ok()
+                .map(|value| i64::from(value).cast_unsigned()),
             _ => None,
         });
         match varint {
@@ -175,7 +181,12 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
                 Some(value) => self.put_integer(Some(value.number().into()), given),
                 None => Ok(true),
             },
-            _ => self.put_integer(text.parse().ok().or_else(|| exact_integer(text.parse().ok()?)), given),
+            _ => self.put_integer(
+                text.parse()
+                    .ok()
+                    .or_else(|| exact_integer(text.parse().ok()?)),
+                given,
+            ),
         }
     }
 
@@ -184,13 +195,22 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
             return Err(Error::invalid_type(Unexpected::Seq, &self));
         }
         let Self { field, out, .. } = self;
-        while elements.next_element_seed(FieldVisitor { field, is_list: false, out })?.is_some() {}
+        while elements
+            .next_element_seed(FieldVisitor {
+                field,
+                is_list: false,
+                out,
+            })?
+            .is_some()
+        {}
         Ok(true)
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<bool, A::Error> {
         match self.kind() {
-            Some(Kind::Message(message)) => Ok(self.put_bytes(&MessageVisitor(&message).visit_map(map)?)),
+            Some(Kind::Message(message)) => {
+                Ok(self.put_bytes(&MessageVisitor(&message).visit_map(map)?))
+            }
             _ => Err(Error::invalid_type(Unexpected::Map, &self)),
         }
     }

@@ -59,7 +59,9 @@ pub(crate) async fn handle<F: Future<Output = Response<Body>>>(
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::empty())
     } else {
-        call(member, request, services).await.unwrap_or_else(|status| errors::unary(&status))
+        call(member, request, services)
+            .await
+            .unwrap_or_else(|status| errors::unary(&status))
     };
     response.headers_mut().extend(cors);
     response
@@ -82,10 +84,16 @@ async fn call<F: Future<Output = Response<Body>>>(
     let messages = if method.is_client_streaming() {
         requests::stream(body, method.input(), json_bytes_max)
     } else {
-        before(deadline, requests::unary(body, method.input(), json_bytes_max)).await??
+        before(
+            deadline,
+            requests::unary(body, method.input(), json_bytes_max),
+        )
+        .await??
     };
     let path = format!("/{}/{}", method.parent_service().full_name(), method.name());
-    let mut call = Request::post(path).body(messages).map_err(|error| Status::internal(error.to_string()))?;
+    let mut call = Request::post(path)
+        .body(messages)
+        .map_err(|error| Status::internal(error.to_string()))?;
     *call.headers_mut() = metadata(&head.headers);
     let response = async {
         let response = before(deadline, services(call)).await?;
@@ -101,7 +109,10 @@ async fn call<F: Future<Output = Response<Body>>>(
 fn metadata(headers: &HeaderMap) -> HeaderMap {
     let mut metadata = HeaderMap::new();
     for (name, value) in headers {
-        let key = name.as_str().strip_prefix(METADATA_PREFIX).filter(|key| !key.starts_with("grpc-"));
+        let key = name
+            .as_str()
+            .strip_prefix(METADATA_PREFIX)
+            .filter(|key| !key.starts_with("grpc-"));
         if let Some(Ok(key)) = key.map(str::parse::<HeaderName>) {
             metadata.insert(key, value.clone());
         }
@@ -115,11 +126,16 @@ fn metadata(headers: &HeaderMap) -> HeaderMap {
 
 /// Returns the deadline that the header `Grpc-Timeout` sets. A timeout of 0 means no deadline.
 fn deadline(headers: &HeaderMap) -> Result<Option<Instant>, Status> {
-    let Some(value) = headers.get(TIMEOUT) else { return Ok(None) };
+    let Some(value) = headers.get(TIMEOUT) else {
+        return Ok(None);
+    };
     let text = String::from_utf8_lossy(value.as_bytes());
     let timeout = parse_timeout(&text);
-    let timeout = timeout.ok_or_else(|| Status::invalid_argument(format!("invalid grpc-timeout: {text}")))?;
-    Ok(Instant::now().checked_add(timeout).filter(|_| !timeout.is_zero()))
+    let timeout =
+        timeout.ok_or_else(|| Status::invalid_argument(format!("invalid grpc-timeout: {text}")))?;
+    Ok(Instant::now()
+        .checked_add(timeout)
+        .filter(|_| !timeout.is_zero()))
 }
 
 /// Parses a timeout in gRPC's format, such as `500m` for 500 ms.
@@ -141,7 +157,9 @@ fn parse_timeout(text: &str) -> Option<Duration> {
 fn response(status: StatusCode, content_type: &'static str, body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
 }
 

@@ -12,7 +12,11 @@ use crate::gateway::from_json;
 use crate::grpc::framing;
 
 /// Reads a body with 1 JSON object of at most `bytes_max`. An empty body stands for an empty object.
-pub(super) async fn unary(body: Body, message: MessageDescriptor, bytes_max: usize) -> Result<Body, Status> {
+pub(super) async fn unary(
+    body: Body,
+    message: MessageDescriptor,
+    bytes_max: usize,
+) -> Result<Body, Status> {
     let (mut chunks, mut json) = (body.into_data_stream(), Vec::new());
     while let Some(chunk) = chunks.try_next().await? {
         if json.len() + chunk.len() > bytes_max {
@@ -20,17 +24,28 @@ pub(super) async fn unary(body: Body, message: MessageDescriptor, bytes_max: usi
         }
         json.extend_from_slice(&chunk);
     }
-    let json: &[u8] = if json.trim_ascii().is_empty() { b"{}" } else { &json };
+    let json: &[u8] = if json.trim_ascii().is_empty() {
+        b"{}"
+    } else {
+        &json
+    };
     Ok(Body::new(Full::new(framed(&message, json)?)))
 }
 
 /// Converts a body with a sequence of JSON objects, each of at most `bytes_max`. The body is read as the service asks for messages.
 pub(super) fn stream(body: Body, message: MessageDescriptor, bytes_max: usize) -> Body {
-    let state = (body.into_data_stream(), ObjectSplitter::new(bytes_max), message);
+    let state = (
+        body.into_data_stream(),
+        ObjectSplitter::new(bytes_max),
+        message,
+    );
     let frames = stream::try_unfold(state, |(mut chunks, mut objects, message)| async move {
         loop {
             if let Some(json) = objects.next_object()? {
-                return Ok(Some((Frame::data(framed(&message, &json)?), (chunks, objects, message))));
+                return Ok(Some((
+                    Frame::data(framed(&message, &json)?),
+                    (chunks, objects, message),
+                )));
             }
             match chunks.try_next().await? {
                 Some(chunk) => objects.push(&chunk),
@@ -75,7 +90,10 @@ pub(super) struct ObjectSplitter {
 
 impl ObjectSplitter {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, ..Self::default() }
+        Self {
+            bytes_max,
+            ..Self::default()
+        }
     }
 
     pub(super) fn push(&mut self, chunk: &[u8]) {
@@ -89,12 +107,17 @@ impl ObjectSplitter {
     /// Removes and returns the next object. Returns `None` if it is incomplete.
     pub(super) fn next_object(&mut self) -> Result<Option<BytesMut>, Status> {
         if self.scanned == 0 {
-            self.buffer.advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
+            self.buffer
+                .advance(self.buffer.len() - self.buffer.trim_ascii_start().len());
             match self.buffer.first() {
                 // An idle stream must not keep the memory of a large request.
                 None => self.buffer = BytesMut::new(),
                 Some(b'{') => {}
-                Some(_) => return Err(Status::invalid_argument("invalid JSON request: expected an object")),
+                Some(_) => {
+                    return Err(Status::invalid_argument(
+                        "invalid JSON request: expected an object",
+                    ));
+                }
             }
         }
         while let Some(&byte) = self.buffer.get(self.scanned) {
@@ -111,7 +134,9 @@ impl ObjectSplitter {
                 _ => {}
             }
             if self.depth == 0 {
-                return Ok(Some(self.buffer.split_to(std::mem::take(&mut self.scanned))));
+                return Ok(Some(
+                    self.buffer.split_to(std::mem::take(&mut self.scanned)),
+                ));
             }
         }
         Ok(None)

@@ -23,8 +23,12 @@ pub(super) async fn before<T>(
     deadline: Option<Instant>,
     future: impl Future<Output = T>,
 ) -> Result<T, Status> {
-    let Some(deadline) = deadline else { return Ok(future.await) };
-    timeout_at(deadline, future).await.map_err(|_| Status::deadline_exceeded("context deadline exceeded"))
+    let Some(deadline) = deadline else {
+        return Ok(future.await);
+    };
+    timeout_at(deadline, future)
+        .await
+        .map_err(|_| Status::deadline_exceeded("context deadline exceeded"))
 }
 
 /// Returns the HTTP response for a call of `method`. Waits for the first message, because an earlier error decides the HTTP status.
@@ -57,7 +61,9 @@ pub(super) async fn translate(
 
 /// Fails if `headers` contain a gRPC error.
 fn check_status(headers: &HeaderMap) -> Result<(), Status> {
-    Status::from_header_map(headers).filter(|status| status.code() != Code::Ok).map_or(Ok(()), Err)
+    Status::from_header_map(headers)
+        .filter(|status| status.code() != Code::Ok)
+        .map_or(Ok(()), Err)
 }
 
 /// Reads the body of a gRPC response as JSON.
@@ -88,14 +94,20 @@ impl JsonReader {
             }
         });
         let chunks = stream::iter([Ok(first)]).chain(rest);
-        Body::new(StreamBody::new(chunks.map(|chunk| chunk.map(|text| Frame::data(Bytes::from(text))))))
+        Body::new(StreamBody::new(
+            chunks.map(|chunk| chunk.map(|text| Frame::data(Bytes::from(text)))),
+        ))
     }
 
     /// Returns the next message, or the next part of a large message. Returns `None` at the end of a successful call.
     async fn next_chunk(&mut self) -> Result<Option<String>, Status> {
         let mut chunk = String::new();
         while !self.convert(&mut chunk)? {
-            match before(self.deadline, self.body.frame()).await?.transpose()?.map(Frame::into_data) {
+            match before(self.deadline, self.body.frame())
+                .await?
+                .transpose()?
+                .map(Frame::into_data)
+            {
                 Some(Ok(data)) => self.buffer.extend_from_slice(&data),
                 end => {
                     if let Some(Err(frame)) = end {
@@ -121,11 +133,19 @@ impl JsonReader {
         if self.current.is_none() && self.buffer.len() >= PREFIX_BYTES {
             self.buffer.advance(1); // the compression flag
             chunk.push_str(if self.is_stream { "{\"result\":" } else { "" });
-            self.current =
-                Some((ObjectWriter::begin(self.message.clone(), chunk), self.buffer.get_u32() as usize));
+            self.current = Some((
+                ObjectWriter::begin(self.message.clone(), chunk),
+                self.buffer.get_u32() as usize,
+            ));
         }
-        let Some((object, remaining)) = &mut self.current else { return Ok(false) };
-        let chunk_bytes = if self.is_stream { STREAM_CHUNK_BYTES } else { CHUNK_BYTES };
+        let Some((object, remaining)) = &mut self.current else {
+            return Ok(false);
+        };
+        let chunk_bytes = if self.is_stream {
+            STREAM_CHUNK_BYTES
+        } else {
+            CHUNK_BYTES
+        };
         let available = self.buffer.len().min(*remaining);
         let mut fields = &self.buffer[..available];
         while chunk.len() < chunk_bytes

@@ -8,7 +8,8 @@ use tonic::Status;
 /// The descriptors of the files in `proto`.
 pub(super) static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {
     let descriptors = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
-    DescriptorPool::decode(&descriptors[..]).expect("the build script has compiled these descriptors")
+    DescriptorPool::decode(&descriptors[..])
+        .expect("the build script has compiled these descriptors")
 });
 
 /// Each path below the prefix, with its service and method.
@@ -25,21 +26,53 @@ pub(super) const ROUTES: &[(&str, &str, &str)] = &[
     ("lease/timetolive", "etcdserverpb.Lease", "LeaseTimeToLive"),
     ("lease/leases", "etcdserverpb.Lease", "LeaseLeases"),
     ("kv/lease/revoke", "etcdserverpb.Lease", "LeaseRevoke"),
-    ("kv/lease/timetolive", "etcdserverpb.Lease", "LeaseTimeToLive"),
+    (
+        "kv/lease/timetolive",
+        "etcdserverpb.Lease",
+        "LeaseTimeToLive",
+    ),
     ("kv/lease/leases", "etcdserverpb.Lease", "LeaseLeases"),
     ("cluster/member/add", "etcdserverpb.Cluster", "MemberAdd"),
-    ("cluster/member/remove", "etcdserverpb.Cluster", "MemberRemove"),
-    ("cluster/member/update", "etcdserverpb.Cluster", "MemberUpdate"),
+    (
+        "cluster/member/remove",
+        "etcdserverpb.Cluster",
+        "MemberRemove",
+    ),
+    (
+        "cluster/member/update",
+        "etcdserverpb.Cluster",
+        "MemberUpdate",
+    ),
     ("cluster/member/list", "etcdserverpb.Cluster", "MemberList"),
-    ("cluster/member/promote", "etcdserverpb.Cluster", "MemberPromote"),
+    (
+        "cluster/member/promote",
+        "etcdserverpb.Cluster",
+        "MemberPromote",
+    ),
     ("maintenance/alarm", "etcdserverpb.Maintenance", "Alarm"),
     ("maintenance/status", "etcdserverpb.Maintenance", "Status"),
-    ("maintenance/defragment", "etcdserverpb.Maintenance", "Defragment"),
+    (
+        "maintenance/defragment",
+        "etcdserverpb.Maintenance",
+        "Defragment",
+    ),
     ("maintenance/hash", "etcdserverpb.Maintenance", "Hash"),
     ("maintenance/hashkv", "etcdserverpb.Maintenance", "HashKV"),
-    ("maintenance/snapshot", "etcdserverpb.Maintenance", "Snapshot"),
-    ("maintenance/downgrade", "etcdserverpb.Maintenance", "Downgrade"),
-    ("maintenance/transfer-leadership", "etcdserverpb.Maintenance", "MoveLeader"),
+    (
+        "maintenance/snapshot",
+        "etcdserverpb.Maintenance",
+        "Snapshot",
+    ),
+    (
+        "maintenance/downgrade",
+        "etcdserverpb.Maintenance",
+        "Downgrade",
+    ),
+    (
+        "maintenance/transfer-leadership",
+        "etcdserverpb.Maintenance",
+        "MoveLeader",
+    ),
     ("auth/enable", "etcdserverpb.Auth", "AuthEnable"),
     ("auth/disable", "etcdserverpb.Auth", "AuthDisable"),
     ("auth/status", "etcdserverpb.Auth", "AuthStatus"),
@@ -48,15 +81,27 @@ pub(super) const ROUTES: &[(&str, &str, &str)] = &[
     ("auth/user/get", "etcdserverpb.Auth", "UserGet"),
     ("auth/user/list", "etcdserverpb.Auth", "UserList"),
     ("auth/user/delete", "etcdserverpb.Auth", "UserDelete"),
-    ("auth/user/changepw", "etcdserverpb.Auth", "UserChangePassword"),
+    (
+        "auth/user/changepw",
+        "etcdserverpb.Auth",
+        "UserChangePassword",
+    ),
     ("auth/user/grant", "etcdserverpb.Auth", "UserGrantRole"),
     ("auth/user/revoke", "etcdserverpb.Auth", "UserRevokeRole"),
     ("auth/role/add", "etcdserverpb.Auth", "RoleAdd"),
     ("auth/role/get", "etcdserverpb.Auth", "RoleGet"),
     ("auth/role/list", "etcdserverpb.Auth", "RoleList"),
     ("auth/role/delete", "etcdserverpb.Auth", "RoleDelete"),
-    ("auth/role/grant", "etcdserverpb.Auth", "RoleGrantPermission"),
-    ("auth/role/revoke", "etcdserverpb.Auth", "RoleRevokePermission"),
+    (
+        "auth/role/grant",
+        "etcdserverpb.Auth",
+        "RoleGrantPermission",
+    ),
+    (
+        "auth/role/revoke",
+        "etcdserverpb.Auth",
+        "RoleRevokePermission",
+    ),
     ("lock/lock", "v3lockpb.Lock", "Lock"),
     ("lock/unlock", "v3lockpb.Lock", "Unlock"),
     ("election/campaign", "v3electionpb.Election", "Campaign"),
@@ -70,8 +115,12 @@ pub(super) const ROUTES: &[(&str, &str, &str)] = &[
 pub(super) fn method(path: &str) -> Result<MethodDescriptor, Status> {
     let route = ROUTES.iter().find(|route| route.0 == path);
     let &(_, service, method) = route.ok_or_else(|| Status::not_found("Not Found"))?;
-    let found = POOL.get_service_by_name(service).and_then(|of| of.methods().find(|of| of.name() == method));
-    found.ok_or_else(|| Status::unimplemented(format!("unknown method {method} for service {service}")))
+    let found = POOL
+        .get_service_by_name(service)
+        .and_then(|of| of.methods().find(|of| of.name() == method));
+    found.ok_or_else(|| {
+        Status::unimplemented(format!("unknown method {method} for service {service}"))
+    })
 }
 
 /// Returns the name that etcd gives a field. The files in `proto` use snake case throughout, and etcd does not.

@@ -24,7 +24,8 @@ use crate::grpc::framing;
 use crate::wire::{Event, KeyValue, LeaseGrantRequest, RangeResponse, WatchResponse};
 
 fn descriptor(name: &str) -> MessageDescriptor {
-    POOL.get_message_by_name(&format!("etcdserverpb.{name}")).unwrap()
+    POOL.get_message_by_name(&format!("etcdserverpb.{name}"))
+        .unwrap()
 }
 
 fn framed(message: &impl Message) -> Vec<u8> {
@@ -36,16 +37,23 @@ fn framed(message: &impl Message) -> Vec<u8> {
 /// Returns the body of the HTTP response for a gRPC response with these frames.
 async fn translated(path: &str, frames: impl Stream<Item = Frame<Bytes>> + Send + 'static) -> Body {
     let response = Response::new(Body::new(StreamBody::new(frames.map(Ok::<_, Status>))));
-    responses::translate(response, &schema::method(path).unwrap(), None).await.unwrap().into_body()
+    responses::translate(response, &schema::method(path).unwrap(), None)
+        .await
+        .unwrap()
+        .into_body()
 }
 
 #[test]
 fn every_method_has_a_route() {
     for service in POOL.services().filter(|service| service.name() != "Health") {
         // etcd has no route for RangeStream either.
-        for method in service.methods().filter(|method| method.name() != "RangeStream") {
-            let is_routed =
-                ROUTES.iter().any(|route| schema::method(route.0).is_ok_and(|found| found == method));
+        for method in service
+            .methods()
+            .filter(|method| method.name() != "RangeStream")
+        {
+            let is_routed = ROUTES
+                .iter()
+                .any(|route| schema::method(route.0).is_ok_and(|found| found == method));
             assert!(is_routed, "{}", method.full_name());
         }
     }
@@ -53,7 +61,10 @@ fn every_method_has_a_route() {
 
 #[test]
 fn every_field_has_a_convertible_type() {
-    for field in POOL.all_messages().flat_map(|message| message.fields().collect::<Vec<_>>()) {
+    for field in POOL
+        .all_messages()
+        .flat_map(|message| message.fields().collect::<Vec<_>>())
+    {
         let is_convertible = match field.kind() {
             Kind::Message(_) | Kind::Bytes | Kind::String => !field.is_map(),
             // Lists of numbers are packed, which `to_json` does not decode. The filters of a watch occur only in requests.
@@ -69,13 +80,24 @@ fn every_field_has_a_convertible_type() {
 #[test]
 fn integer_that_may_be_rounded_is_rejected() {
     let id = |id: &str| {
-        let encoded =
-            from_json::encode(&descriptor("LeaseGrantRequest"), format!(r#"{{"ID":{id}}}"#).as_bytes());
-        encoded.ok().map(|encoded| LeaseGrantRequest::decode(&encoded[..]).unwrap().id)
+        let encoded = from_json::encode(
+            &descriptor("LeaseGrantRequest"),
+            format!(r#"{{"ID":{id}}}"#).as_bytes(),
+        );
+        encoded
+            .ok()
+            .map(|encoded| LeaseGrantRequest::decode(&encoded[..]).unwrap().id)
     };
     assert_eq!(id("9223372036854775807"), Some(i64::MAX));
     assert_eq!(id(r#""-9223372036854775808""#), Some(i64::MIN));
-    for rejected in ["9223372036854775808", "9007199254740993.0", r#""NaN""#, r#""inf""#, "1e999", "0.5"] {
+    for rejected in [
+        "9223372036854775808",
+        "9007199254740993.0",
+        r#""NaN""#,
+        r#""inf""#,
+        "1e999",
+        "0.5",
+    ] {
         assert_eq!(id(rejected), None, "{rejected}");
     }
 }
@@ -94,22 +116,36 @@ fn streamed_object_above_limit_is_rejected() {
     assert_eq!(objects.next_object().unwrap().unwrap(), r#"{"a":12}"#);
     assert_eq!(objects.next_object().unwrap(), None);
     objects.push(b"4");
-    assert_eq!(objects.next_object().unwrap_err().code(), Code::ResourceExhausted);
+    assert_eq!(
+        objects.next_object().unwrap_err().code(),
+        Code::ResourceExhausted
+    );
 }
 
 #[tokio::test]
 async fn large_range_is_converted_only_as_the_client_reads() {
     const PAIRS: usize = 1000;
-    let pair = KeyValue { value: vec![0; 10_000].into(), ..KeyValue::default() };
-    let field = Bytes::from(RangeResponse { kvs: vec![pair], ..RangeResponse::default() }.encode_to_vec());
+    let pair = KeyValue {
+        value: vec![0; 10_000].into(),
+        ..KeyValue::default()
+    };
+    let field = Bytes::from(
+        RangeResponse {
+            kvs: vec![pair],
+            ..RangeResponse::default()
+        }
+        .encode_to_vec(),
+    );
     let mut head = Vec::new();
     framing::begin_message(&(), (PAIRS * field.len()) as u64, &mut head).unwrap();
     let read = Arc::new(AtomicUsize::new(0));
     let counter = read.clone();
-    let frames = stream::iter([head.into()]).chain(stream::repeat(field).take(PAIRS)).map(move |data| {
-        counter.fetch_add(1, Ordering::Relaxed);
-        Frame::data(data)
-    });
+    let frames = stream::iter([head.into()])
+        .chain(stream::repeat(field).take(PAIRS))
+        .map(move |data| {
+            counter.fetch_add(1, Ordering::Relaxed);
+            Frame::data(data)
+        });
     let body = translated("kv/range", frames).await;
     assert!(read.load(Ordering::Relaxed) < 10);
     let json: Value = serde_json::from_slice(&body.collect().await.unwrap().to_bytes()).unwrap();
@@ -118,28 +154,54 @@ async fn large_range_is_converted_only_as_the_client_reads() {
 
 #[tokio::test]
 async fn stream_has_1_chunk_per_message_and_ends_with_its_error() {
-    let kv = Some(KeyValue { value: vec![0; 1 << 20].into(), ..KeyValue::default() });
-    let event = Event { prev_kv: kv.clone(), kv, ..Event::default() };
-    let large = WatchResponse { events: vec![event], ..WatchResponse::default() };
-    let bytes =
-        [framed(&WatchResponse::default()), framed(&large), framed(&WatchResponse::default())].concat();
-    let mut frames: Vec<_> =
-        bytes.chunks(4099).map(|part| Frame::data(Bytes::copy_from_slice(part))).collect();
+    let kv = Some(KeyValue {
+        value: vec![0; 1 << 20].into(),
+        ..KeyValue::default()
+    });
+    let event = Event {
+        prev_kv: kv.clone(),
+        kv,
+        ..Event::default()
+    };
+    let large = WatchResponse {
+        events: vec![event],
+        ..WatchResponse::default()
+    };
+    let bytes = [
+        framed(&WatchResponse::default()),
+        framed(&large),
+        framed(&WatchResponse::default()),
+    ]
+    .concat();
+    let mut frames: Vec<_> = bytes
+        .chunks(4099)
+        .map(|part| Frame::data(Bytes::copy_from_slice(part)))
+        .collect();
     frames.push(framing::trailers(&Status::unavailable("no leader")).unwrap());
-    let chunks = translated("watch", stream::iter(frames)).await.into_data_stream();
-    let lines: Vec<Value> =
-        chunks.map(|chunk| serde_json::from_slice(&chunk.unwrap()).unwrap()).collect().await;
+    let chunks = translated("watch", stream::iter(frames))
+        .await
+        .into_data_stream();
+    let lines: Vec<Value> = chunks
+        .map(|chunk| serde_json::from_slice(&chunk.unwrap()).unwrap())
+        .collect()
+        .await;
     let error = json!({"error": {
         "code": 14, "grpc_code": 14, "http_code": 503, "http_status": "Service Unavailable", "message": "no leader",
     }});
-    assert_eq!((lines.len(), &lines[0], &lines[3]), (4, &json!({"result": {}}), &error));
+    assert_eq!(
+        (lines.len(), &lines[0], &lines[3]),
+        (4, &json!({"result": {}}), &error)
+    );
 }
 
 /// JSON-like text that often is a valid transaction.
 fn json_like() -> impl Strategy<Value = String> {
     let tokens = r#"{ } [ ] , : null true -1 1e99 "YQ" "MOD" "\" "key": "compare":[{ "success":[{ "request_txn":{ "target": }]"#;
-    vec(proptest::sample::select(tokens.split(' ').collect::<Vec<_>>()), 0..12)
-        .prop_map(|tokens| format!("{{{}}}", tokens.concat()))
+    vec(
+        proptest::sample::select(tokens.split(' ').collect::<Vec<_>>()),
+        0..12,
+    )
+    .prop_map(|tokens| format!("{{{}}}", tokens.concat()))
 }
 
 proptest! {

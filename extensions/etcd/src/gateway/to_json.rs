@@ -24,10 +24,18 @@ impl<'a> Field<'a> {
         let mut rest = *encoded;
         let (number, wire_type) = decode_key(&mut rest).ok()?;
         let varint = decode_varint(&mut rest).ok()?;
-        let length = if wire_type == WireType::LengthDelimited { usize::try_from(varint).ok()? } else { 0 };
+        let length = if wire_type == WireType::LengthDelimited {
+            usize::try_from(varint).ok()?
+        } else {
+            0
+        };
         let (bytes, rest) = rest.split_at_checked(length)?;
         *encoded = rest;
-        Some(Self { number, varint, bytes })
+        Some(Self {
+            number,
+            varint,
+            bytes,
+        })
     }
 }
 
@@ -41,7 +49,10 @@ pub(super) struct ObjectWriter {
 impl ObjectWriter {
     pub(super) fn begin(message: MessageDescriptor, out: &mut String) -> Self {
         out.push('{');
-        Self { message, last: None }
+        Self {
+            message,
+            last: None,
+        }
     }
 
     /// Appends `value`, unless it is the default of its field.
@@ -55,7 +66,12 @@ impl ObjectWriter {
         } else {
             self.end_array(out);
             let separator = if self.last.is_some() { "," } else { "" };
-            out.extend([separator, "\"", schema::name(&field), if field.is_list() { "\":[" } else { "\":" }]);
+            out.extend([
+                separator,
+                "\"",
+                schema::name(&field),
+                if field.is_list() { "\":[" } else { "\":" },
+            ]);
         }
         write_value(field.kind(), value, out)?;
         self.last = Some(field);
@@ -97,7 +113,11 @@ fn write_value(kind: Kind, value: &Field<'_>, out: &mut String) -> Result<(), St
             STANDARD.encode_string(bytes, out);
             out.write_char('"')
         }
-        Kind::String => write!(out, "{}", serde_json::Value::from(String::from_utf8_lossy(bytes))),
+        Kind::String => write!(
+            out,
+            "{}",
+            serde_json::Value::from(String::from_utf8_lossy(bytes))
+        ),
         Kind::Bool => write!(out, "{}", varint != 0),
         // 64-bit integers are strings, because many JSON parsers round large numbers.
         Kind::Int64 => write!(out, "\"{}\"", varint.cast_signed()),

@@ -28,13 +28,18 @@ pub(crate) fn requests<Q: Message + Default + 'static>(
 
 /// Returns the request message of a unary call.
 pub(crate) async fn first_message<Q>(messages: &mut Streaming<Q>) -> Result<Q, Status> {
-    messages.message().await?.ok_or_else(|| Status::internal("Missing request message."))
+    messages
+        .message()
+        .await?
+        .ok_or_else(|| Status::internal("Missing request message."))
 }
 
 /// Returns a gRPC response with this body.
 pub(crate) fn response(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     response
 }
 

@@ -32,15 +32,20 @@ impl<'a> KeyValueEncoder<'a> {
     }
 
     fn integer_fields(&self) -> impl Iterator<Item = &(u32, u64)> {
-        self.integer_fields.iter().filter(|(_, number)| *number != 0)
+        self.integer_fields
+            .iter()
+            .filter(|(_, number)| *number != 0)
     }
 
     #[inline]
     fn content_bytes(&self) -> usize {
-        let byte_fields: usize =
-            self.byte_fields().map(|(field, text)| field_bytes(*field, text.len())).sum();
-        let integer_fields =
-            self.integer_fields().map(|(field, number)| key_len(*field) + encoded_len_varint(*number));
+        let byte_fields: usize = self
+            .byte_fields()
+            .map(|(field, text)| field_bytes(*field, text.len()))
+            .sum();
+        let integer_fields = self
+            .integer_fields()
+            .map(|(field, number)| key_len(*field) + encoded_len_varint(*number));
         byte_fields + integer_fields.sum::<usize>()
     }
 

@@ -7,13 +7,28 @@ const SERVICES: [(&str, &str); 9] = [
         "AuthEnable AuthDisable AuthStatus Authenticate UserAdd UserGet UserList UserDelete UserChangePassword UserGrantRole \
          UserRevokeRole RoleAdd RoleGet RoleList RoleDelete RoleGrantPermission RoleRevokePermission",
     ),
-    ("etcdserverpb.Cluster", "MemberAdd MemberRemove MemberUpdate MemberList MemberPromote"),
-    ("etcdserverpb.KV", "Range RangeStream Put DeleteRange Txn Compact"),
-    ("etcdserverpb.Lease", "LeaseGrant LeaseRevoke LeaseKeepAlive LeaseTimeToLive LeaseLeases"),
-    ("etcdserverpb.Maintenance", "Alarm Status Defragment Hash HashKV Snapshot MoveLeader"),
+    (
+        "etcdserverpb.Cluster",
+        "MemberAdd MemberRemove MemberUpdate MemberList MemberPromote",
+    ),
+    (
+        "etcdserverpb.KV",
+        "Range RangeStream Put DeleteRange Txn Compact",
+    ),
+    (
+        "etcdserverpb.Lease",
+        "LeaseGrant LeaseRevoke LeaseKeepAlive LeaseTimeToLive LeaseLeases",
+    ),
+    (
+        "etcdserverpb.Maintenance",
+        "Alarm Status Defragment Hash HashKV Snapshot MoveLeader",
+    ),
     ("etcdserverpb.Watch", "Watch"),
     ("grpc.health.v1.Health", "Check Watch"),
-    ("v3electionpb.Election", "Campaign Proclaim Leader Observe Resign"),
+    (
+        "v3electionpb.Election",
+        "Campaign Proclaim Leader Observe Resign",
+    ),
     ("v3lockpb.Lock", "Lock Unlock"),
 ];
 
@@ -25,7 +40,9 @@ pub(super) fn methods() -> impl Iterator<Item = (&'static str, &'static str, &'s
         _ => "unary",
     };
     SERVICES.into_iter().flat_map(move |(service, names)| {
-        names.split_whitespace().map(move |method| (service, method, kind(service, method)))
+        names
+            .split_whitespace()
+            .map(move |method| (service, method, kind(service, method)))
     })
 }
 
@@ -37,23 +54,41 @@ mod tests {
 
     #[test]
     fn methods_match_proto_files() {
-        let files = ["etcdserver.proto", "auth.proto", "lock.proto", "election.proto", "health.proto"];
+        let files = [
+            "etcdserver.proto",
+            "auth.proto",
+            "lock.proto",
+            "election.proto",
+            "health.proto",
+        ];
         let mut declared = BTreeSet::new();
-        for file in protox::compile(files, [concat!(env!("CARGO_MANIFEST_DIR"), "/proto")]).unwrap().file {
-            for (service, method) in
-                file.service.iter().flat_map(|it| it.method.iter().map(move |method| (it, method)))
+        for file in protox::compile(files, [concat!(env!("CARGO_MANIFEST_DIR"), "/proto")])
+            .unwrap()
+            .file
+        {
+            for (service, method) in file
+                .service
+                .iter()
+                .flat_map(|it| it.method.iter().map(move |method| (it, method)))
             {
                 let kind = match (method.client_streaming(), method.server_streaming()) {
                     (true, _) => "bidi_stream",
                     (false, true) => "server_stream",
                     (false, false) => "unary",
                 };
-                declared.insert(format!("{}.{}/{} {kind}", file.package(), service.name(), method.name()));
+                declared.insert(format!(
+                    "{}.{}/{} {kind}",
+                    file.package(),
+                    service.name(),
+                    method.name()
+                ));
             }
         }
         assert_eq!(
             declared,
-            methods().map(|(service, method, kind)| format!("{service}/{method} {kind}")).collect()
+            methods()
+                .map(|(service, method, kind)| format!("{service}/{method} {kind}"))
+                .collect()
         );
     }
 }

@@ -19,8 +19,9 @@ use crate::grpc::methods::methods;
 use crate::grpc::traffic::{CountedStream, Traffic};
 
 /// etcd's buckets for the duration of calls, in seconds.
-static HANDLING_BUCKETS: Buckets<11> =
-    Buckets::new([0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]);
+static HANDLING_BUCKETS: Buckets<11> = Buckets::new([
+    0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
+]);
 /// The label `grpc_code` of each status code.
 #[rustfmt::skip] // a table
 const CODES: [&str; 17] = [
@@ -49,21 +50,33 @@ struct Counts {
 
 /// Returns the status code in a response's headers. A successful response has its code only in the trailers, so no code means `Ok`.
 pub(crate) fn code_of(headers: &HeaderMap) -> Code {
-    headers.get(Status::GRPC_STATUS).map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()))
+    headers
+        .get(Status::GRPC_STATUS)
+        .map_or(Code::Ok, |code| Code::from_bytes(code.as_bytes()))
 }
 
 impl Default for GrpcMetrics {
     fn default() -> Self {
         let methods = methods().map(|(service, method, kind)| {
-            let labels = [("grpc_method", method), ("grpc_service", service), ("grpc_type", kind)];
+            let labels = [
+                ("grpc_method", method),
+                ("grpc_service", service),
+                ("grpc_type", kind),
+            ];
             let counts = Counts {
                 started: 0,
                 handled: [0; CODES.len()],
                 durations: Histogram::new(&HANDLING_BUCKETS),
             };
-            (format!("/{service}/{method}"), (labels, Arc::new(Mutex::new(counts))))
+            (
+                format!("/{service}/{method}"),
+                (labels, Arc::new(Mutex::new(counts))),
+            )
         });
-        Self { methods: methods.collect(), traffic: Arc::default() }
+        Self {
+            methods: methods.collect(),
+            traffic: Arc::default(),
+        }
     }
 }
 
@@ -72,7 +85,11 @@ impl GrpcMetrics {
     pub(crate) fn start(&self, path: &str) -> Option<Call> {
         let (_, counts) = self.methods.get(path)?;
         lock(counts).started += 1;
-        Some(Call { counts: counts.clone(), started_at: Instant::now(), code: Code::Cancelled })
+        Some(Call {
+            counts: counts.clone(),
+            started_at: Instant::now(),
+            code: Code::Cancelled,
+        })
     }
 
     /// Returns a client's `stream`, with a count of its bytes.
@@ -82,9 +99,16 @@ impl GrpcMetrics {
 
     /// Appends the metrics. As in etcd, the counters exist from the start, so that Prometheus sees the first failure as an increase.
     pub(crate) fn render(&self, page: &mut Exposition) {
-        let methods: Vec<_> =
-            self.methods.values().map(|(labels, counts)| (*labels, lock(counts).clone())).collect();
-        let mut started = page.family("grpc_server_started_total", "counter", "Calls that have started.");
+        let methods: Vec<_> = self
+            .methods
+            .values()
+            .map(|(labels, counts)| (*labels, lock(counts).clone()))
+            .collect();
+        let mut started = page.family(
+            "grpc_server_started_total",
+            "counter",
+            "Calls that have started.",
+        );
         for (labels, counts) in &methods {
             started.sample(labels, counts.started);
         }
@@ -107,7 +131,11 @@ impl GrpcMetrics {
             "Bytes received from gRPC clients.",
             received,
         );
-        page.counter("etcd_network_client_grpc_sent_bytes_total", "Bytes sent to gRPC clients.", sent);
+        page.counter(
+            "etcd_network_client_grpc_sent_bytes_total",
+            "Bytes sent to gRPC clients.",
+            sent,
+        );
     }
 }
 
@@ -125,7 +153,12 @@ impl Call {
             self.code = code_of(response.headers());
             return response;
         }
-        response.map(|body| Body::new(CallBody { body, call: Some(self) }))
+        response.map(|body| {
+            Body::new(CallBody {
+                body,
+                call: Some(self),
+            })
+        })
     }
 }
 

@@ -12,7 +12,8 @@ pub(crate) const KEY_NOT_FOUND: &str = "etcdserver: key not found";
 pub(crate) const VALUE_PROVIDED: &str = "etcdserver: value is provided";
 pub(crate) const LEASE_PROVIDED: &str = "etcdserver: lease is provided";
 pub(crate) const INVALID_SORT: &str = "etcdserver: invalid sort option";
-pub(crate) const AUTH_FAILED: &str = "etcdserver: authentication failed, invalid user ID or password";
+pub(crate) const AUTH_FAILED: &str =
+    "etcdserver: authentication failed, invalid user ID or password";
 pub(crate) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 const NO_SPACE: &str = "etcdserver: mvcc: database space exceeded";
 const TOO_LARGE: &str = "etcdserver: request is too large";
@@ -32,43 +33,63 @@ pub(crate) fn from_account_refusal(refusal: AccountRefusal) -> Status {
         AccountRefusal::InvalidToken => (Code::Unauthenticated, "invalid auth token"),
         AccountRefusal::Denied => (Code::PermissionDenied, "permission denied"),
         AccountRefusal::NoRootUser => (Code::FailedPrecondition, "root user does not exist"),
-        AccountRefusal::RootLacksRole => (Code::FailedPrecondition, "root user does not have root role"),
+        AccountRefusal::RootLacksRole => (
+            Code::FailedPrecondition,
+            "root user does not have root role",
+        ),
         AccountRefusal::RootNeeded | AccountRefusal::InvalidRange => {
             (Code::InvalidArgument, "invalid auth management")
         }
-        AccountRefusal::TooMany => (Code::ResourceExhausted, "too many users, roles or permissions"),
+        AccountRefusal::TooMany => (
+            Code::ResourceExhausted,
+            "too many users, roles or permissions",
+        ),
         AccountRefusal::UserExists => (Code::FailedPrecondition, "user name already exists"),
         AccountRefusal::NoUser => (Code::FailedPrecondition, "user name not found"),
         AccountRefusal::RoleExists => (Code::FailedPrecondition, "role name already exists"),
         AccountRefusal::UnnamedRole => (Code::InvalidArgument, "role name is empty"),
         AccountRefusal::NoRole => (Code::FailedPrecondition, "role name not found"),
-        AccountRefusal::RoleNotGranted => (Code::FailedPrecondition, "role is not granted to the user"),
-        AccountRefusal::PermissionNotGranted => {
-            (Code::FailedPrecondition, "permission is not granted to the role")
+        AccountRefusal::RoleNotGranted => {
+            (Code::FailedPrecondition, "role is not granted to the user")
         }
+        AccountRefusal::PermissionNotGranted => (
+            Code::FailedPrecondition,
+            "permission is not granted to the role",
+        ),
     };
     Status::new(code, format!("etcdserver: {text}"))
 }
 
 /// Formats a status as etcd does in the `cancel_reason` of a watch response.
 pub(crate) fn to_cancel_reason(status: &Status) -> String {
-    format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
+    format!(
+        "rpc error: code = {:?} desc = {}",
+        status.code(),
+        status.message()
+    )
 }
 
 /// Converts a rejection by the store.
 pub(crate) fn from_store_refusal(refusal: &Refusal) -> Status {
     let (code, text) = match refusal {
         Refusal::Compacted { .. } => (Code::OutOfRange, COMPACTED),
-        Refusal::Future { .. } => {
-            (Code::OutOfRange, "etcdserver: mvcc: required revision is a future revision")
-        }
+        Refusal::Future { .. } => (
+            Code::OutOfRange,
+            "etcdserver: mvcc: required revision is a future revision",
+        ),
         Refusal::NoLease(_) => (Code::NotFound, "etcdserver: requested lease not found"),
         Refusal::LeaseExists(_) => (Code::FailedPrecondition, "etcdserver: lease already exists"),
         Refusal::LeaseTooLong { .. } => (Code::OutOfRange, "etcdserver: too large lease TTL"),
         Refusal::NoKey => (Code::InvalidArgument, KEY_NOT_FOUND),
         Refusal::EmptyKey => (Code::InvalidArgument, NO_KEY),
-        Refusal::ChangedTwice => (Code::InvalidArgument, "etcdserver: duplicate key given in txn request"),
-        Refusal::TooLong { .. } => (Code::InvalidArgument, "etcdserver: too many operations in txn request"),
+        Refusal::ChangedTwice => (
+            Code::InvalidArgument,
+            "etcdserver: duplicate key given in txn request",
+        ),
+        Refusal::TooLong { .. } => (
+            Code::InvalidArgument,
+            "etcdserver: too many operations in txn request",
+        ),
         Refusal::NoSpace => (Code::ResourceExhausted, NO_SPACE),
         // etcd has no equivalent errors.
         other => return Status::invalid_argument(format!("etcdserver: {other}")),
@@ -112,7 +133,9 @@ pub(crate) fn too_large() -> Status {
 
 /// Returns the status for a result that does not match its command, which is a bug in this server.
 pub(crate) fn unexpected_result(done: &Done) -> Status {
-    Status::internal(format!("the store's result does not match the command: {done:?}"))
+    Status::internal(format!(
+        "the store's result does not match the command: {done:?}"
+    ))
 }
 
 /// Converts the error of a membership change or leadership transfer. A rejection by the leader gets a code that clients do not retry.

@@ -28,7 +28,11 @@ pub(crate) struct CountedStream<I> {
 
 impl<I> CountedStream<I> {
     pub(super) const fn new(stream: I, traffic: Arc<Traffic>) -> Self {
-        Self { stream, traffic, is_http2: None }
+        Self {
+            stream,
+            traffic,
+            is_http2: None,
+        }
     }
 }
 
@@ -41,18 +45,29 @@ impl<I: AsyncRead + Unpin> AsyncRead for CountedStream<I> {
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buffer))?;
         let bytes = &buffer.filled()[before..];
-        if *self.is_http2.get_or_insert_with(|| bytes.starts_with(PREFACE)) {
-            self.traffic.received.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        if *self
+            .is_http2
+            .get_or_insert_with(|| bytes.starts_with(PREFACE))
+        {
+            self.traffic
+                .received
+                .fetch_add(bytes.len() as u64, Ordering::Relaxed);
         }
         Poll::Ready(Ok(()))
     }
 }
 
 impl<I: AsyncWrite + Unpin> AsyncWrite for CountedStream<I> {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let written = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
         if self.is_http2 == Some(true) {
-            self.traffic.sent.fetch_add(written as u64, Ordering::Relaxed);
+            self.traffic
+                .sent
+                .fetch_add(written as u64, Ordering::Relaxed);
         }
         Poll::Ready(Ok(written))
     }

@@ -46,14 +46,21 @@ impl DataDirectory {
     /// If the directory cannot be created, or another process uses it.
     pub fn open(path: &Path, log: &Path) -> Result<Self, Explanation> {
         durable::create_directory(path, Access::OwnerOnly).map_err(|error| error.to_string())?;
-        let handle = File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))?;
+        let handle =
+            File::open(path).map_err(|error| format!("cannot open {}: {error}", path.display()))?;
         // Some file systems cannot lock a directory. The log has a lock of its own.
         if let Err(TryLockError::WouldBlock) = handle.try_lock() {
             let path = path.display();
-            return Err(Explanation::new(format!("{path} is in use by another process"))
-                .with_remedy("stop it, or choose another --data-dir"));
+            return Err(
+                Explanation::new(format!("{path} is in use by another process"))
+                    .with_remedy("stop it, or choose another --data-dir"),
+            );
         }
-        Ok(Self { path: path.to_owned(), log: log.to_owned(), _lock: handle })
+        Ok(Self {
+            path: path.to_owned(),
+            log: log.to_owned(),
+            _lock: handle,
+        })
     }
 
     /// Opens the directory for a start, and completes or discards an interrupted recovery.
@@ -68,8 +75,10 @@ impl DataDirectory {
             )));
         }
         if directory.restoring().exists() {
-            return Err(Explanation::new(format!("a restore into {shown} was interrupted"))
-                .with_remedy("empty the directory, and restore again"));
+            return Err(
+                Explanation::new(format!("a restore into {shown} was interrupted"))
+                    .with_remedy("empty the directory, and restore again"),
+            );
         }
         directory.settle_recovery().map_err(at(path))?;
         Ok(directory)
@@ -122,7 +131,9 @@ impl DataDirectory {
 
     /// Replaces the log by [`new_log`](Self::new_log), and the origin by `origin`. A crash replaces both or neither.
     pub(super) fn commit_recovery(&self, origin: &Origin) -> Result<(), String> {
-        self.write_origin(NEW_ORIGIN, origin).and_then(|()| self.settle_recovery()).map_err(at(&self.path))
+        self.write_origin(NEW_ORIGIN, origin)
+            .and_then(|()| self.settle_recovery())
+            .map_err(at(&self.path))
     }
 
     /// Renames the log to [`old_log`](Self::old_log), if there is a log.
@@ -160,7 +171,10 @@ impl DataDirectory {
             self.rename_log()?;
             durable::rename(&self.new_log(), &self.log)?;
         }
-        Ok(durable::rename(&self.path.join(NEW_ORIGIN), &self.path.join(ORIGIN))?)
+        Ok(durable::rename(
+            &self.path.join(NEW_ORIGIN),
+            &self.path.join(ORIGIN),
+        )?)
     }
 
     fn rename_log(&self) -> io::Result<()> {
@@ -174,7 +188,12 @@ impl DataDirectory {
     fn write_origin(&self, name: &str, origin: &Origin) -> io::Result<()> {
         let partial = self.path.join(PARTIAL_ORIGIN);
         let content = serde_json::to_vec_pretty(origin)?;
-        Ok(durable::replace_file(&self.path.join(name), &partial, &content, Access::OwnerOnly)?)
+        Ok(durable::replace_file(
+            &self.path.join(name),
+            &partial,
+            &content,
+            Access::OwnerOnly,
+        )?)
     }
 }
 
@@ -203,13 +222,43 @@ mod tests {
     fn recovery_interrupted_at_any_step_keeps_log_and_origin_together() {
         // The files after each step, with the cluster that each belongs to; and the cluster of the next start.
         for (files, expected) in [
-            (&[(ORIGIN, "old"), (LOG, "old"), (NEW_LOG, "new"), (PARTIAL_ORIGIN, "new")][..], "old"),
             (
-                &[(ORIGIN, "old"), (LOG, "old"), (NEW_LOG, "new"), (NEW_ORIGIN, "new"), (OLD_LOG, "older")],
+                &[
+                    (ORIGIN, "old"),
+                    (LOG, "old"),
+                    (NEW_LOG, "new"),
+                    (PARTIAL_ORIGIN, "new"),
+                ][..],
+                "old",
+            ),
+            (
+                &[
+                    (ORIGIN, "old"),
+                    (LOG, "old"),
+                    (NEW_LOG, "new"),
+                    (NEW_ORIGIN, "new"),
+                    (OLD_LOG, "older"),
+                ],
                 "new",
             ),
-            (&[(ORIGIN, "old"), (OLD_LOG, "old"), (NEW_LOG, "new"), (NEW_ORIGIN, "new")], "new"),
-            (&[(ORIGIN, "old"), (OLD_LOG, "old"), (LOG, "new"), (NEW_ORIGIN, "new")], "new"),
+            (
+                &[
+                    (ORIGIN, "old"),
+                    (OLD_LOG, "old"),
+                    (NEW_LOG, "new"),
+                    (NEW_ORIGIN, "new"),
+                ],
+                "new",
+            ),
+            (
+                &[
+                    (ORIGIN, "old"),
+                    (OLD_LOG, "old"),
+                    (LOG, "new"),
+                    (NEW_ORIGIN, "new"),
+                ],
+                "new",
+            ),
         ] {
             let root = tempfile::tempdir().unwrap();
             for (name, cluster) in files {
@@ -217,16 +266,28 @@ mod tests {
             }
             drop(DataDirectory::open_for_member(root.path(), &root.path().join(LOG)).unwrap());
             let read = |name| fs::read_to_string(root.path().join(name)).ok();
-            assert_eq!([read(ORIGIN), read(LOG)], [expected; 2].map(|it| Some(it.to_owned())), "{files:?}");
+            assert_eq!(
+                [read(ORIGIN), read(LOG)],
+                [expected; 2].map(|it| Some(it.to_owned())),
+                "{files:?}"
+            );
             assert_eq!([read(NEW_ORIGIN), read(NEW_LOG)], [None, None], "{files:?}");
-            assert_eq!(read(OLD_LOG).as_deref(), (expected == "new").then_some("old"), "{files:?}");
+            assert_eq!(
+                read(OLD_LOG).as_deref(),
+                (expected == "new").then_some("old"),
+                "{files:?}"
+            );
         }
     }
 
     #[test]
     fn directory_in_use_or_partly_restored_is_refused() {
         let root = tempfile::tempdir().unwrap();
-        let refusal = || DataDirectory::open_for_member(root.path(), &root.path().join(LOG)).err().unwrap();
+        let refusal = || {
+            DataDirectory::open_for_member(root.path(), &root.path().join(LOG))
+                .err()
+                .unwrap()
+        };
         let first = DataDirectory::open(root.path(), &root.path().join(LOG)).unwrap();
         assert!(refusal().cause.contains("is in use by another process"));
         fs::write(first.restoring(), "").unwrap();

@@ -10,7 +10,10 @@ use super::origin::{Evidence, Origin, successor_name};
 ///
 /// The new cluster has another name, so it refuses the old members. The member keeps its ID, as in etcd.
 pub(super) async fn run(origin: Origin, directory: &DataDirectory) -> Result<Origin, String> {
-    let unchanged = Origin { was_forced: true, ..origin.clone() };
+    let unchanged = Origin {
+        was_forced: true,
+        ..origin.clone()
+    };
     if !directory.has_log() {
         return Ok(unchanged);
     }
@@ -39,7 +42,10 @@ pub(super) async fn run(origin: Origin, directory: &DataDirectory) -> Result<Ori
         was_forced: true,
     };
     let member = NewMember::new(&recovered.cluster, id, [], directory.new_log());
-    survivor.unsafe_bootstrap(&member, &store.to_string(), State::default()).await.map_err(failed)?;
+    survivor
+        .unsafe_bootstrap(&member, &store.to_string(), State::default())
+        .await
+        .map_err(failed)?;
     directory.commit_recovery(&recovered)?;
     tracing::warn!(
         "--force-new-cluster: this is now the only member, with all entries up to {}. Writes that it had not received are lost. Stop the old \

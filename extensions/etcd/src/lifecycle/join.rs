@@ -33,7 +33,11 @@ pub(super) async fn learn_origin(
     directory: &DataDirectory,
     protocol: &RosterProtocol,
 ) -> Result<Origin, String> {
-    let given = Origin { joins: true, has_random_id: false, ..Origin::from_flags(settings) };
+    let given = Origin {
+        joins: true,
+        has_random_id: false,
+        ..Origin::from_flags(settings)
+    };
     let peers = given.peer_addresses();
     if peers.is_empty() {
         return Err("--initial-cluster-state=existing needs the other members in --initial-cluster, as `etcdctl member add` prints them".to_owned());
@@ -45,7 +49,10 @@ pub(super) async fn learn_origin(
                 if let Some(origin) = origin_in(&roster, settings) {
                     break origin;
                 }
-                let (name, urls) = (&settings.announcement.name, settings.announcement.peer_urls.join(","));
+                let (name, urls) = (
+                    &settings.announcement.name,
+                    settings.announcement.peer_urls.join(","),
+                );
                 format!(
                     "the cluster has no member at {urls}; run `etcdctl member add {name} --peer-urls={urls}`, or correct \
                      --initial-advertise-peer-urls"
@@ -56,12 +63,18 @@ pub(super) async fn learn_origin(
                     "the other members run version 0.1.1, or a proxy closes the connections to them; so this member relies on \
                      --initial-cluster-token and --initial-cluster, which must be those of the cluster"
                 );
-                break unfinished.clone().filter(|saved| saved.evidence == Evidence::Peer).unwrap_or(given);
+                break unfinished
+                    .clone()
+                    .filter(|saved| saved.evidence == Evidence::Peer)
+                    .unwrap_or(given);
             }
             Err(QueryError::Failed(problem) | QueryError::Unreachable(problem)) => problem,
         };
         if problems.may_log(problem.clone()).is_some() {
-            tracing::warn!("member {} cannot join yet: {problem}", settings.announcement.name);
+            tracing::warn!(
+                "member {} cannot join yet: {problem}",
+                settings.announcement.name
+            );
         }
         sleep(BACKOFF).await;
     };

@@ -31,7 +31,10 @@ impl LogReplay {
     pub(super) fn new(log: PathBuf) -> Self {
         let scratch = log.with_file_name(SCRATCH);
         let _ = fs::remove_dir_all(&scratch);
-        Self { log, scratch: Mutex::new(scratch) }
+        Self {
+            log,
+            scratch: Mutex::new(scratch),
+        }
     }
 
     /// Returns the state after the last entry. Blocks.
@@ -46,13 +49,18 @@ impl LogReplay {
 fn replay(log: &Path, scratch: &Path) -> Result<State, Box<dyn Error>> {
     let copy = scratch.join("copy");
     copy_tree(log, &copy)?;
-    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let survivor = Survivor::open(&copy).await?;
-        let name = successor_name(survivor.cluster(), 0);
-        let member = NewMember::new(name, survivor.node(), [], scratch.join("result"));
-        let store = survivor.log().store().to_string();
-        Ok(survivor.unsafe_bootstrap(&member, &store, State::default()).await?)
-    })
+    tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?
+        .block_on(async {
+            let survivor = Survivor::open(&copy).await?;
+            let name = successor_name(survivor.cluster(), 0);
+            let member = NewMember::new(name, survivor.node(), [], scratch.join("result"));
+            let store = survivor.log().store().to_string();
+            Ok(survivor
+                .unsafe_bootstrap(&member, &store, State::default())
+                .await?)
+        })
 }
 
 fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {

@@ -54,7 +54,10 @@ impl Lifecycle {
         let protocol = RosterProtocol {
             tls,
             secret,
-            dials_plaintext: settings.peer_tls.as_ref().is_none_or(|tls| tls.dials_plaintext),
+            dials_plaintext: settings
+                .peer_tls
+                .as_ref()
+                .is_none_or(|tls| tls.dials_plaintext),
         };
         let saved = directory.load_origin()?;
         let mut origin = match saved.clone() {
@@ -74,7 +77,13 @@ impl Lifecycle {
         if saved.as_ref() != Some(&origin) {
             directory.save_origin(&origin)?;
         }
-        Ok(Self { settings: settings.clone(), directory, origin, protocol, roster_queries: Vec::new() })
+        Ok(Self {
+            settings: settings.clone(),
+            directory,
+            origin,
+            protocol,
+            roster_queries: Vec::new(),
+        })
     }
 
     pub const fn origin(&self) -> &Origin {
@@ -128,13 +137,27 @@ impl Lifecycle {
         state: State,
         transport: Tcp,
     ) -> Result<Node<State>, StartError> {
-        let Origin { cluster, id, joins, members, .. } = &self.origin;
-        let log = FileLog::open_with_config(self.directory.log(), FileLogConfig::default().confirmed(mode))?;
+        let Origin {
+            cluster,
+            id,
+            joins,
+            members,
+            ..
+        } = &self.origin;
+        let log = FileLog::open_with_config(
+            self.directory.log(),
+            FileLogConfig::default().confirmed(mode),
+        )?;
         let meters = state.watches().meters().clone();
-        let builder = Node::builder(cluster.clone(), *id, members.iter().map(|(id, _)| *id), state)
-            .config(self.settings.node_config.clone())
-            .storage(meters.storage(log))
-            .transport(meters.transport(transport));
+        let builder = Node::builder(
+            cluster.clone(),
+            *id,
+            members.iter().map(|(id, _)| *id),
+            state,
+        )
+        .config(self.settings.node_config.clone())
+        .storage(meters.storage(log))
+        .transport(meters.transport(transport));
         let builder = if *joins { builder.join() } else { builder };
         match self.settings.engine {
             EngineChoice::Raft => builder.engine::<Raft>().start(),
@@ -150,16 +173,35 @@ impl Lifecycle {
         node: &Node<State>,
         server: &Server,
     ) -> impl Future<Output = Result<(), Explanation>> + use<> {
-        let Self { settings, directory, origin, protocol, roster_queries } = self;
+        let Self {
+            settings,
+            directory,
+            origin,
+            protocol,
+            roster_queries,
+        } = self;
         let replay = LogReplay::new(directory.log());
         server.set_log_replay(move || replay.run());
         server.assign_random_member_ids();
         server.set_random_cluster_id(origin.has_random_id);
         for (queries, port) in roster_queries.into_iter().zip(&settings.peer_ports) {
-            let responder =
-                peer_port::respond(queries, port.clone(), protocol.clone(), node.clone(), server.clone());
+            let responder = peer_port::respond(
+                queries,
+                port.clone(),
+                protocol.clone(),
+                node.clone(),
+                server.clone(),
+            );
             tokio::spawn(node.supervise("the responder to roster queries", responder));
         }
-        Monitor { settings, directory, origin, protocol, node: node.clone(), server: server.clone() }.run()
+        Monitor {
+            settings,
+            directory,
+            origin,
+            protocol,
+            node: node.clone(),
+            server: server.clone(),
+        }
+        .run()
     }
 }

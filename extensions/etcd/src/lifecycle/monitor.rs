@@ -77,10 +77,14 @@ impl Monitor {
             return Ok(());
         }
         let address = |id| membership.address(id).or_else(|| self.origin.address(id));
-        let members: Vec<_> =
-            membership.members().filter_map(|id| Some((id, address(id)?.to_owned()))).collect();
+        let members: Vec<_> = membership
+            .members()
+            .filter_map(|id| Some((id, address(id)?.to_owned())))
+            .collect();
         let has_same_ids = members.len() == self.origin.members.len()
-            && members.iter().all(|(id, _)| self.origin.address(*id).is_some());
+            && members
+                .iter()
+                .all(|(id, _)| self.origin.address(*id).is_some());
         let updated = Origin {
             // Only the initial members may bootstrap the cluster.
             joins: self.origin.joins || !has_same_ids,
@@ -143,10 +147,16 @@ impl Monitor {
 
 /// Returns the connected peers, and logs those that are not in `earlier`.
 fn log_new_connections(status: &Status, earlier: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let open = status.connections.iter().filter(|connection| connection.reach == ConnectionState::Open);
+    let open = status
+        .connections
+        .iter()
+        .filter(|connection| connection.reach == ConnectionState::Open);
     let peers: BTreeSet<NodeId> = open.map(|connection| connection.peer).collect();
     for peer in peers.difference(earlier) {
-        tracing::info!("established TCP streaming connection with remote peer {:x}", peer.0);
+        tracing::info!(
+            "established TCP streaming connection with remote peer {:x}",
+            peer.0
+        );
     }
     peers
 }

@@ -63,7 +63,11 @@ impl Origin {
     /// Returns the origin of a member that is restored from a snapshot of `old_cluster`. If the token is that of the old cluster, the name
     /// gets a suffix and the members get other IDs. These depend only on the arguments, so all members derive the same.
     pub fn restored(settings: &Settings, old_cluster: &str, snapshot_checksum: u32) -> Self {
-        let mut origin = Self { joins: false, has_random_id: true, ..Self::from_flags(settings) };
+        let mut origin = Self {
+            joins: false,
+            has_random_id: true,
+            ..Self::from_flags(settings)
+        };
         if token_of(&origin.cluster) == token_of(old_cluster) {
             let suffix = member_id(old_cluster, &[snapshot_checksum.to_string()]);
             origin.cluster = successor_name(old_cluster, suffix.0);
@@ -78,7 +82,10 @@ impl Origin {
 
     /// Returns the address of `member`, if it is known.
     pub fn address(&self, member: NodeId) -> Option<&str> {
-        self.members.iter().find(|(id, _)| *id == member).map(|(_, address)| address.as_str())
+        self.members
+            .iter()
+            .find(|(id, _)| *id == member)
+            .map(|(_, address)| address.as_str())
     }
 
     pub fn own_address(&self) -> String {
@@ -87,7 +94,11 @@ impl Origin {
 
     /// Returns the addresses of the other members.
     pub fn peer_addresses(&self) -> Vec<String> {
-        self.members.iter().filter(|(id, _)| *id != self.id).map(|(_, address)| address.clone()).collect()
+        self.members
+            .iter()
+            .filter(|(id, _)| *id != self.id)
+            .map(|(_, address)| address.clone())
+            .collect()
     }
 
     /// Returns whether both name the same member of the same cluster.
@@ -103,12 +114,18 @@ pub(super) fn successor_name(cluster: &str, suffix: u64) -> String {
 
 /// Returns the name without its suffix, shortened so that a suffix fits.
 fn token_of(cluster: &str) -> &str {
-    let is_suffix =
-        |text: &str| text.len() == SUFFIX_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let split = cluster.rsplit_once(SEPARATOR).filter(|(_, suffix)| is_suffix(suffix));
+    let is_suffix = |text: &str| {
+        text.len() == SUFFIX_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+    };
+    let split = cluster
+        .rsplit_once(SEPARATOR)
+        .filter(|(_, suffix)| is_suffix(suffix));
     let token = split.map_or(cluster, |(token, _)| token);
     let bytes_max = ClusterName::BYTES_MAX - SUFFIX_DIGITS - SEPARATOR.len_utf8();
-    (0..=bytes_max).rev().find_map(|end| token.get(..end)).unwrap_or_default()
+    (0..=bytes_max)
+        .rev()
+        .find_map(|end| token.get(..end))
+        .unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -18,13 +18,20 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Spawns a task that sorts the connections of `port` by their first byte. Returns those of the transport, and the roster queries.
 pub(super) fn split(port: Incoming) -> (Incoming, Incoming) {
-    let ((to_transport, consensus), (to_responder, queries)) = (Incoming::channel(), Incoming::channel());
+    let ((to_transport, consensus), (to_responder, queries)) =
+        (Incoming::channel(), Incoming::channel());
     tokio::spawn(for_each_connection(port, move |mut stream| {
         let (to_transport, to_responder) = (to_transport.clone(), to_responder.clone());
         async move {
-            let Ok(Ok(Some(first))) = timeout(FIRST_BYTE_TIMEOUT, stream.peek()).await else { return };
+            let Ok(Ok(Some(first))) = timeout(FIRST_BYTE_TIMEOUT, stream.peek()).await else {
+                return;
+            };
             // A connection that cannot be queued is closed, and its caller retries.
-            let _ = if first == PREAMBLE[0] { to_responder.send(stream) } else { to_transport.send(stream) };
+            let _ = if first == PREAMBLE[0] {
+                to_responder.send(stream)
+            } else {
+                to_transport.send(stream)
+            };
         }
     }));
     (consensus, queries)
@@ -39,10 +46,14 @@ pub(super) async fn respond(
     server: Server,
 ) {
     for_each_connection(queries, move |stream| {
-        let (port, protocol, node, server) = (port.clone(), protocol.clone(), node.clone(), server.clone());
+        let (port, protocol, node, server) =
+            (port.clone(), protocol.clone(), node.clone(), server.clone());
         async move {
             // The caller logs the cause too, with the remedy.
-            if let Err(error) = protocol.respond(stream, &port, read_roster(&node, &server)).await {
+            if let Err(error) = protocol
+                .respond(stream, &port, read_roster(&node, &server))
+                .await
+            {
                 tracing::debug!("a roster query failed: {error}");
             }
         }
@@ -61,7 +72,10 @@ async fn read_roster(node: &Node<State>, server: &Server) -> Response {
         cluster: node.cluster().to_string(),
         cluster_id: node.cluster_id(),
         has_random_id: server.has_random_cluster_id(),
-        members: members.into_iter().map(|member| (NodeId(member.id), member.peer_urls)).collect(),
+        members: members
+            .into_iter()
+            .map(|member| (NodeId(member.id), member.peer_urls))
+            .collect(),
     })
 }
 
@@ -70,6 +84,10 @@ async fn for_each_connection<F>(connections: Incoming, handle: impl Fn(ByteStrea
 where
     F: Future<Output = ()> + Send + 'static,
 {
-    let mut port = AcceptLoop::new("the peer port", connections, ConnectionLimit::Pending(PENDING_MAX));
+    let mut port = AcceptLoop::new(
+        "the peer port",
+        connections,
+        ConnectionLimit::Pending(PENDING_MAX),
+    );
     port.run(move |stream, _| handle(stream)).await;
 }

@@ -56,14 +56,21 @@ impl Roster {
     /// Returns the member that has the address of one of `urls`.
     pub(super) fn member_at(&self, urls: &[String]) -> Option<NodeId> {
         let wanted: Vec<_> = urls.iter().filter_map(|url| dialled_address(url)).collect();
-        let is_wanted =
-            |listed: &String| dialled_address(listed).is_some_and(|address| wanted.contains(&address));
-        self.members.iter().find(|(_, listed)| listed.iter().any(is_wanted)).map(|(id, _)| *id)
+        let is_wanted = |listed: &String| {
+            dialled_address(listed).is_some_and(|address| wanted.contains(&address))
+        };
+        self.members
+            .iter()
+            .find(|(_, listed)| listed.iter().any(is_wanted))
+            .map(|(id, _)| *id)
     }
 
     /// Returns each member with the address of its first URL.
     pub(super) fn addresses(&self) -> Vec<(NodeId, String)> {
-        self.members.iter().filter_map(|(id, urls)| Some((*id, dialled_address(urls.first()?)?))).collect()
+        self.members
+            .iter()
+            .filter_map(|(id, urls)| Some((*id, dialled_address(urls.first()?)?)))
+            .collect()
     }
 }
 
@@ -90,7 +97,8 @@ pub(super) struct RosterProtocol {
 impl RosterProtocol {
     /// Asks all `addresses` at once, and returns the first roster.
     pub(super) async fn ask_any(&self, addresses: &[String]) -> Result<Roster, QueryError> {
-        let mut queries: FuturesUnordered<_> = addresses.iter().map(|address| self.ask(address)).collect();
+        let mut queries: FuturesUnordered<_> =
+            addresses.iter().map(|address| self.ask(address)).collect();
         let mut greatest = None;
         while let Some(outcome) = queries.next().await {
             match outcome {
@@ -98,7 +106,8 @@ impl RosterProtocol {
                 Err(error) => greatest = greatest.max(Some(error)),
             }
         }
-        Err(greatest.unwrap_or_else(|| QueryError::Unreachable("there is no other member".to_owned())))
+        Err(greatest
+            .unwrap_or_else(|| QueryError::Unreachable("there is no other member".to_owned())))
     }
 
     async fn ask(&self, address: &str) -> Result<Roster, QueryError> {
@@ -107,13 +116,16 @@ impl RosterProtocol {
                 "no member responds, such as {address}: {error}; start the members, or correct --initial-cluster"
             ))
         };
-        let failed = |error: &dyn Display| QueryError::Failed(format!("the member at {address}: {error}"));
+        let failed =
+            |error: &dyn Display| QueryError::Failed(format!("the member at {address}: {error}"));
         let mut stream = dial(address).await.map_err(|error| unreachable(&error))?;
         let greet = async {
             stream.write_all(&preamble(self.tls.is_some())).await?;
             read_preamble(&mut stream).await
         };
-        let greeted = timeout(DIAL_TIMEOUT, greet).await.map_err(|error| unreachable(&error))?;
+        let greeted = timeout(DIAL_TIMEOUT, greet)
+            .await
+            .map_err(|error| unreachable(&error))?;
         let uses_tls = greeted.map_err(|_| QueryError::Unsupported)?;
         let request = async {
             let stream =
@@ -127,11 +139,16 @@ impl RosterProtocol {
                 };
             self.request(stream).await
         };
-        match timeout(QUERY_TIMEOUT, request).await.map_err(|error| failed(&error))? {
+        match timeout(QUERY_TIMEOUT, request)
+            .await
+            .map_err(|error| failed(&error))?
+        {
             Err(error) if uses_tls => Err(failed(&format_args!(
                 "{error}; check --peer-cert-file and --peer-trusted-ca-file on both members"
             ))),
-            response => response.map_err(|error| failed(&error))?.map_err(|reason| failed(&reason)),
+            response => response
+                .map_err(|error| failed(&error))?
+                .map_err(|reason| failed(&reason)),
         }
     }
 
@@ -143,14 +160,20 @@ impl RosterProtocol {
 
     /// Runs the caller's side after the preambles and the TLS handshake.
     async fn request(&self, mut socket: ByteStream) -> io::Result<Response> {
-        let (mut nonce, key) =
-            ([0; NONCE_BYTES], self.secret.as_ref().map(|secret| secret.proving_key(false)));
+        let (mut nonce, key) = (
+            [0; NONCE_BYTES],
+            self.secret.as_ref().map(|secret| secret.proving_key(false)),
+        );
         getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
-        socket.write_all(&[nonce, proof(key.as_ref(), Side::Caller, &nonce, PREAMBLE)].concat()).await?;
+        socket
+            .write_all(&[nonce, proof(key.as_ref(), Side::Caller, &nonce, PREAMBLE)].concat())
+            .await?;
         socket.flush().await?;
         let length = socket.read_u32_le().await?;
         if length > RESPONSE_BYTES_MAX {
-            return Err(io::Error::other(format!("its response would take {length} bytes")));
+            return Err(io::Error::other(format!(
+                "its response would take {length} bytes"
+            )));
         }
         let (mut json, mut their_proof) = (vec![0; length as usize], [0; PROOF_BYTES]);
         socket.read_exact(&mut json).await?;
@@ -173,7 +196,11 @@ impl RosterProtocol {
             let uses_tls = port.accepts_tls && (caller_has_tls || !port.accepts_plaintext);
             stream.write_all(&preamble(uses_tls)).await?;
             if uses_tls {
-                stream = self.current_tls().ok_or(io::ErrorKind::Unsupported)?.accept(stream, false).await?;
+                stream = self
+                    .current_tls()
+                    .ok_or(io::ErrorKind::Unsupported)?
+                    .accept(stream, false)
+                    .await?;
             }
             self.send_roster(stream, roster).await
         };
@@ -189,13 +216,28 @@ impl RosterProtocol {
         let (mut nonce, mut their_proof) = ([0; NONCE_BYTES], [0; PROOF_BYTES]);
         socket.read_exact(&mut nonce).await?;
         socket.read_exact(&mut their_proof).await?;
-        let key = self.secret.as_ref().and_then(|secret| secret.verify(&their_proof, &nonce, PREAMBLE));
+        let key = self
+            .secret
+            .as_ref()
+            .and_then(|secret| secret.verify(&their_proof, &nonce, PREAMBLE));
         let is_authenticated = key.is_some() || self.secret.is_none();
-        let json =
-            serde_json::to_vec(&if is_authenticated { roster.await } else { Err(WRONG_SECRET.to_owned()) })?;
-        let length = u32::try_from(json.len()).map_err(io::Error::other)?.to_le_bytes();
+        let json = serde_json::to_vec(&if is_authenticated {
+            roster.await
+        } else {
+            Err(WRONG_SECRET.to_owned())
+        })?;
+        let length = u32::try_from(json.len())
+            .map_err(io::Error::other)?
+            .to_le_bytes();
         socket
-            .write_all(&[&length[..], &json, &proof(key.as_ref(), Side::Called, &nonce, &json)].concat())
+            .write_all(
+                &[
+                    &length[..],
+                    &json,
+                    &proof(key.as_ref(), Side::Called, &nonce, &json),
+                ]
+                .concat(),
+            )
             .await?;
         socket.shutdown().await
     }
@@ -221,10 +263,17 @@ fn proof(key: Option<&Key>, side: Side, nonce: &[u8], message: &[u8]) -> [u8; PR
 
 /// Connects to the first address of the host that accepts.
 async fn dial(address: &str) -> io::Result<ByteStream> {
-    let (dialer, mut outcome) =
-        (PeerDialer { tls: None, allows_plaintext: true }, Err(io::ErrorKind::AddrNotAvailable.into()));
+    let (dialer, mut outcome) = (
+        PeerDialer {
+            tls: None,
+            allows_plaintext: true,
+        },
+        Err(io::ErrorKind::AddrNotAvailable.into()),
+    );
     for resolved in dialer.resolve(address).await? {
-        outcome = timeout(DIAL_TIMEOUT, dialer.dial(&resolved)).await.unwrap_or_else(|late| Err(late.into()));
+        outcome = timeout(DIAL_TIMEOUT, dialer.dial(&resolved))
+            .await
+            .unwrap_or_else(|late| Err(late.into()));
         if outcome.is_ok() {
             break;
         }
@@ -241,9 +290,19 @@ mod tests {
     use super::*;
 
     fn roster() -> Roster {
-        let members =
-            vec![(NodeId(7), vec!["HTTP://Node-7:2380/".to_owned(), "http://10.0.0.7:2380".to_owned()])];
-        Roster { cluster: "a".to_owned(), cluster_id: Some(ClusterId([1; 16])), has_random_id: true, members }
+        let members = vec![(
+            NodeId(7),
+            vec![
+                "HTTP://Node-7:2380/".to_owned(),
+                "http://10.0.0.7:2380".to_owned(),
+            ],
+        )];
+        Roster {
+            cluster: "a".to_owned(),
+            cluster_id: Some(ClusterId([1; 16])),
+            has_random_id: true,
+            members,
+        }
     }
 
     fn with_secret(secret: Option<&str>) -> RosterProtocol {
@@ -256,18 +315,26 @@ mod tests {
 
     #[test]
     fn member_is_found_by_any_of_its_urls_in_any_spelling() {
-        let found = ["https://node-7:2380", "http://10.0.0.7:2380", "http://node-7:2381"];
+        let found = [
+            "https://node-7:2380",
+            "http://10.0.0.7:2380",
+            "http://node-7:2381",
+        ];
         assert_eq!(
             found.map(|url| roster().member_at(&[url.to_owned()])),
             [Some(NodeId(7)), Some(NodeId(7)), None]
         );
-        assert_eq!(roster().addresses(), [(NodeId(7), "node-7:2380".to_owned())]);
+        assert_eq!(
+            roster().addresses(),
+            [(NodeId(7), "node-7:2380".to_owned())]
+        );
     }
 
     #[tokio::test]
     async fn query_succeeds_only_with_the_same_secret() {
-        for (caller, member) in
-            [None, Some("a"), Some("b")].into_iter().flat_map(|it| [(it, None), (it, Some("a"))])
+        for (caller, member) in [None, Some("a"), Some("b")]
+            .into_iter()
+            .flat_map(|it| [(it, None), (it, Some("a"))])
         {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let address = listener.local_addr().unwrap().to_string();
@@ -279,12 +346,22 @@ mod tests {
                     accepts_plaintext: true,
                     protocols: quorate_etcd::Protocols::All,
                 };
-                with_secret(member).respond(stream, &port, async { Ok(roster()) }).await.unwrap();
+                with_secret(member)
+                    .respond(stream, &port, async { Ok(roster()) })
+                    .await
+                    .unwrap();
             };
             let protocol = with_secret(caller);
             let (outcome, ()) = tokio::join!(protocol.ask(&address), respond);
             let refused = QueryError::Failed(format!("the member at {address}: {WRONG_SECRET}"));
-            assert_eq!(outcome, if caller == member { Ok(roster()) } else { Err(refused) });
+            assert_eq!(
+                outcome,
+                if caller == member {
+                    Ok(roster())
+                } else {
+                    Err(refused)
+                }
+            );
         }
     }
 

@@ -26,7 +26,9 @@ pub(crate) fn track(status: Receiver<Status>, leaderless_max: Duration) -> Recei
 /// Waits until the node has stopped.
 pub(crate) async fn stopped(mut availability: Receiver<Availability>) {
     // Drop the guard at once, because it locks the channel.
-    let _ = availability.wait_for(|availability| *availability == Availability::Stopped).await;
+    let _ = availability
+        .wait_for(|availability| *availability == Availability::Stopped)
+        .await;
 }
 
 async fn publish_changes(
@@ -44,7 +46,11 @@ async fn publish_changes(
             Err(_) => publish(Availability::Leaderless),
         };
         // No change is missed, because `wait_for` checks the current value first.
-        if status.wait_for(|status| status.stopped.is_some() || !has_leader(status)).await.is_err() {
+        if status
+            .wait_for(|status| status.stopped.is_some() || !has_leader(status))
+            .await
+            .is_err()
+        {
             break;
         }
     }

@@ -23,13 +23,18 @@ impl BlockingPool {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let permit =
-            self.0.clone().acquire_owned().await.map_err(|error| Status::internal(error.to_string()))?;
+        let permit = self
+            .0
+            .clone()
+            .acquire_owned()
+            .await
+            .map_err(|error| Status::internal(error.to_string()))?;
         let done = spawn_blocking(move || {
             let _permit = permit;
             work()
         });
-        done.await.map_err(|error| Status::internal(format!("a blocking job failed: {error}")))
+        done.await
+            .map_err(|error| Status::internal(format!("a blocking job failed: {error}")))
     }
 }
 

@@ -28,7 +28,11 @@ pub(super) struct Expiry {
 
 impl Default for Expiry {
     fn default() -> Self {
-        Self { start: Instant::now(), leases: Mutex::default(), used_tokens: Mutex::default() }
+        Self {
+            start: Instant::now(),
+            leases: Mutex::default(),
+            used_tokens: Mutex::default(),
+        }
     }
 }
 
@@ -64,8 +68,11 @@ impl Member {
 
     /// Records the use of a valid token that expires at `ends_ms`.
     pub(crate) fn record_token_use(&self, token: TokenId, ends_ms: u64) {
-        let needed_ms =
-            self.feeds().log_time().0.saturating_add(millis(self.token_lifetime() + self.token_step()));
+        let needed_ms = self
+            .feeds()
+            .log_time()
+            .0
+            .saturating_add(millis(self.token_lifetime() + self.token_step()));
         if ends_ms < needed_ms {
             let mut used = lock(&self.shared.expiry.used_tokens);
             if used.len() < USED_TOKENS_MAX {
@@ -76,7 +83,12 @@ impl Member {
 
     /// Returns the extension of the tokens that were used since the last call, if any token needs an extension.
     pub(crate) fn take_token_extension(&self) -> Option<TokenExtension> {
-        let tokens: Vec<_> = mem::take(&mut *lock(&self.shared.expiry.used_tokens)).into_iter().collect();
-        (!tokens.is_empty()).then(|| TokenExtension { tokens, lifetime_ms: self.token_validity_ms() })
+        let tokens: Vec<_> = mem::take(&mut *lock(&self.shared.expiry.used_tokens))
+            .into_iter()
+            .collect();
+        (!tokens.is_empty()).then(|| TokenExtension {
+            tokens,
+            lifetime_ms: self.token_validity_ms(),
+        })
     }
 }

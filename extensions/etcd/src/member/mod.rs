@@ -88,7 +88,8 @@ impl Member {
     /// Creates a handle with the caller [`Caller::Server`], and spawns its background tasks.
     pub(crate) fn new(node: Node<State>, feeds: Feeds, config: &ServerConfig) -> Self {
         let (named_cluster_id, status) = (stable_hash(&[node.cluster().as_str()]), node.watch());
-        let availability = availability::track(status.clone(), config.election_timeout.saturating_mul(3));
+        let availability =
+            availability::track(status.clone(), config.election_timeout.saturating_mul(3));
         let (watch_scheduler, wake_in_batches) = WatchScheduler::new();
         tokio::spawn(node.supervise("the scheduler of watch streams", wake_in_batches));
         let shared = Shared {
@@ -99,7 +100,9 @@ impl Member {
             grpc_metrics: GrpcMetrics::default(),
             scan_pool: BlockingPool::default(),
             unsent_keys: Arc::new(Semaphore::new(UNSENT_KEYS_MAX)),
-            watcher_bytes: Arc::new(Semaphore::new(WATCHER_BYTES_MAX.min(Semaphore::MAX_PERMITS))),
+            watcher_bytes: Arc::new(Semaphore::new(
+                WATCHER_BYTES_MAX.min(Semaphore::MAX_PERMITS),
+            )),
             watch_scheduler,
             token_lifetime: config.token_lifetime,
             named_cluster_id,
@@ -112,12 +115,18 @@ impl Member {
             quota: quota::Quota::new(config),
             expiry: expiry::Expiry::default(),
         };
-        Self { shared: Arc::new(shared), caller: Caller::Server }
+        Self {
+            shared: Arc::new(shared),
+            caller: Caller::Server,
+        }
     }
 
     /// Returns a handle to the same node that acts for `caller`.
     pub(crate) fn on_behalf_of(&self, caller: Caller) -> Self {
-        Self { shared: self.shared.clone(), caller }
+        Self {
+            shared: self.shared.clone(),
+            caller,
+        }
     }
 
     pub(crate) const fn caller(&self) -> &Caller {
@@ -160,12 +169,20 @@ impl Member {
 
     /// Reserves budget for a response with `keys` unsent keys. Returns `None` if the budget is exhausted.
     pub(crate) fn reserve_unsent_keys(&self, keys: usize) -> Option<OwnedSemaphorePermit> {
-        self.shared.unsent_keys.clone().try_acquire_many_owned(keys.try_into().ok()?).ok()
+        self.shared
+            .unsent_keys
+            .clone()
+            .try_acquire_many_owned(keys.try_into().ok()?)
+            .ok()
     }
 
     /// Reserves `bytes` of memory for a watcher. Returns `None` if the budget is exhausted.
     pub(crate) fn reserve_watcher_bytes(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        self.shared.watcher_bytes.clone().try_acquire_many_owned(bytes.try_into().ok()?).ok()
+        self.shared
+            .watcher_bytes
+            .clone()
+            .try_acquire_many_owned(bytes.try_into().ok()?)
+            .ok()
     }
 
     pub(crate) fn watch_scheduler(&self) -> &WatchScheduler {
@@ -203,7 +220,13 @@ impl Member {
         if !self.random_ids().of_cluster.load(Ordering::Relaxed) {
             return self.shared.named_cluster_id;
         }
-        let is_member = self.shared.status.borrow().membership.store(self.node().id()).is_some();
+        let is_member = self
+            .shared
+            .status
+            .borrow()
+            .membership
+            .store(self.node().id())
+            .is_some();
         match self.node().cluster_id() {
             Some(id) => id.0.first_chunk().copied().map_or(0, u64::from_be_bytes),
             // A member of version 0.1.1 has taken part in the bootstrap, and reports the ID that the name determines.
@@ -215,10 +238,14 @@ impl Member {
     /// Returns the ID for a new member at `peer_urls`.
     pub(crate) fn new_member_id(&self, peer_urls: &[String]) -> Result<NodeId, Status> {
         // The node has a cluster ID once no member runs version 0.1.1, which derives its own ID from its flags.
-        if !self.random_ids().of_members.load(Ordering::Relaxed) || self.node().cluster_id().is_none() {
+        if !self.random_ids().of_members.load(Ordering::Relaxed)
+            || self.node().cluster_id().is_none()
+        {
             return Ok(member_id(self.node().cluster().as_str(), peer_urls));
         }
-        getrandom::u64().map(|id| NodeId(id.max(1))).map_err(|error| Status::internal(error.to_string()))
+        getrandom::u64()
+            .map(|id| NodeId(id.max(1)))
+            .map_err(|error| Status::internal(error.to_string()))
     }
 
     /// Returns a response header. `revision` must be that of the request, not the newest: clients read the revision of their writes from it.
@@ -229,7 +256,12 @@ impl Member {
     pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
         let raft_term = self.shared.status.borrow().generation.round;
         let (cluster_id, member_id) = (self.cluster_id(), self.shared.node.id().0);
-        Some(ResponseHeader { cluster_id, member_id, revision: to_i64(revision.0), raft_term })
+        Some(ResponseHeader {
+            cluster_id,
+            member_id,
+            revision: to_i64(revision.0),
+            raft_term,
+        })
     }
 
     /// Returns a response header with the newest local revision, for responses that concern no key.
@@ -250,14 +282,22 @@ impl Member {
     /// Proposes a store command on behalf of the caller, and returns its result. Permissions are checked when the command is applied.
     pub(crate) async fn propose(&self, command: coordination::Command) -> Result<Done, Status> {
         if self.caller == Caller::Stranger {
-            self.accounts().check_authenticated(&self.caller).map_err(status::from_account_refusal)?;
+            self.accounts()
+                .check_authenticated(&self.caller)
+                .map_err(status::from_account_refusal)?;
         }
         let _in_flight = self.admit(&command).await?;
         let measures_time = &self.shared.measures_time;
-        if matches!(command, coordination::Command::Grant { .. }) && !measures_time.load(Ordering::Relaxed) {
+        if matches!(command, coordination::Command::Grant { .. })
+            && !measures_time.load(Ordering::Relaxed)
+        {
             // Switch leases to monotonic time first, or the first lease would start on log time, which follows wall clocks. Members of an
             // earlier version support only log time, and the switch is then refused.
-            match self.node().propose(coordination::Command::MEASURE.into()).await {
+            match self
+                .node()
+                .propose(coordination::Command::MEASURE.into())
+                .await
+            {
                 Ok(_) => measures_time.store(true, Ordering::Relaxed),
                 Err(Error::Refused { .. }) => {}
                 Err(error) => return Err(status::from_node_error(&error)),
@@ -267,8 +307,14 @@ impl Member {
     }
 
     /// Proposes a transaction on behalf of the caller, and returns its result.
-    pub(crate) async fn transact(&self, transaction: Transaction) -> Result<TransactionAnswer, Status> {
-        match self.propose(coordination::Command::Transaction(transaction)).await? {
+    pub(crate) async fn transact(
+        &self,
+        transaction: Transaction,
+    ) -> Result<TransactionAnswer, Status> {
+        match self
+            .propose(coordination::Command::Transaction(transaction))
+            .await?
+        {
             Done::Transaction(result) => Ok(result),
             other => Err(status::unexpected_result(&other)),
         }
@@ -288,12 +334,17 @@ impl Member {
         level: ReadLevel,
         read: impl FnOnce(&State) -> A + Send + 'static,
     ) -> Result<A, Status> {
-        self.shared.node.read_at(level, read).await.map_err(|error| status::from_node_error(&error))
+        self.shared
+            .node
+            .read_at(level, read)
+            .await
+            .map_err(|error| status::from_node_error(&error))
     }
 
     /// Returns a copy-on-write view of all keys, without a permission check.
     pub(crate) async fn contents(&self, level: ReadLevel) -> Result<Contents, Status> {
-        self.read(level, |state| state.store.contents().clone()).await
+        self.read(level, |state| state.store.contents().clone())
+            .await
     }
 
     /// Returns a copy-on-write view of all keys if the caller may read `range`. Only `range` may be queried in the view.
@@ -304,19 +355,25 @@ impl Member {
     ) -> Result<Contents, Status> {
         let read = |state: &State| (state.accounts.clone(), state.store.contents().clone());
         let (accounts, contents) = self.read(level, read).await?;
-        accounts.check_read(&self.caller, range).map_err(status::from_account_refusal)?;
+        accounts
+            .check_read(&self.caller, range)
+            .map_err(status::from_account_refusal)?;
         Ok(contents)
     }
 
     /// Rejects unauthenticated callers if authentication is enabled.
     pub(crate) fn require_authenticated(&self) -> Result<(), Status> {
-        self.accounts().check_authenticated(&self.caller).map_err(status::from_account_refusal)
+        self.accounts()
+            .check_authenticated(&self.caller)
+            .map_err(status::from_account_refusal)
     }
 
     /// Rejects callers without the role `root` if authentication is enabled.
     pub(crate) async fn require_root(&self, level: ReadLevel) -> Result<(), Status> {
         let accounts = self.read(level, |state| state.accounts.clone()).await?;
-        accounts.check_root(&self.caller).map_err(status::from_account_refusal)
+        accounts
+            .check_root(&self.caller)
+            .map_err(status::from_account_refusal)
     }
 }
 
@@ -326,7 +383,10 @@ pub(crate) const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 /// Returns the ID of the initial member with `peer_urls`. All members compute the same ID. An added member has this ID too, unless the
 /// server [assigns random IDs](crate::Server::assign_random_member_ids).
 pub fn member_id(cluster: &str, peer_urls: &[String]) -> NodeId {
-    let mut urls: Vec<&str> = peer_urls.iter().map(|url| url.trim_end_matches('/')).collect();
+    let mut urls: Vec<&str> = peer_urls
+        .iter()
+        .map(|url| url.trim_end_matches('/'))
+        .collect();
     urls.sort_unstable();
     urls.insert(0, cluster);
     NodeId(stable_hash(&urls))
@@ -349,11 +409,21 @@ mod tests {
     #[test]
     fn member_id_depends_only_on_cluster_and_url_set() {
         let id = |cluster, urls: &[&str]| {
-            member_id(cluster, &urls.iter().map(ToString::to_string).collect::<Vec<_>>())
+            member_id(
+                cluster,
+                &urls.iter().map(ToString::to_string).collect::<Vec<_>>(),
+            )
         };
         let (one, two) = ("http://10.0.0.1:2380", "http://10.0.0.2:2380");
-        assert_eq!(id("a", &[one, two]), id("a", &[two, "http://10.0.0.1:2380/"]));
+        assert_eq!(
+            id("a", &[one, two]),
+            id("a", &[two, "http://10.0.0.1:2380/"])
+        );
         assert_ne!(id("a", &[one]), id("a", &[two]));
-        assert_ne!(id("a", &[one]), id("b", &[one]), "the ID depends on the cluster");
+        assert_ne!(
+            id("a", &[one]),
+            id("b", &[one]),
+            "the ID depends on the cluster"
+        );
     }
 }

@@ -14,12 +14,18 @@ pub(crate) struct Passwords {
 
 impl Passwords {
     pub(crate) fn new(cost: u32) -> Self {
-        Self { cost, pool: BlockingPool::default() }
+        Self {
+            cost,
+            pool: BlockingPool::default(),
+        }
     }
 
     pub(crate) async fn hash(&self, password: String) -> Result<Hidden<String>, Status> {
         let cost = self.cost;
-        let hashed = self.pool.run(move || bcrypt::non_truncating_hash(password, cost)).await?;
+        let hashed = self
+            .pool
+            .run(move || bcrypt::non_truncating_hash(password, cost))
+            .await?;
         hashed.map(Hidden).map_err(|error| match error {
             BcryptError::Truncation(_) => {
                 Status::invalid_argument("etcdserver: a password has at most 72 bytes")

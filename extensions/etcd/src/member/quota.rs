@@ -50,15 +50,27 @@ pub(super) struct Quota {
 
 impl Quota {
     pub(super) fn new(config: &ServerConfig) -> Self {
-        let bytes = config.quota_bytes.unwrap_or_else(ServerConfig::default_quota_bytes);
+        let bytes = config
+            .quota_bytes
+            .unwrap_or_else(ServerConfig::default_quota_bytes);
         let in_flight_bytes_max = (bytes / 8).clamp(IN_FLIGHT_BYTES_MIN, IN_FLIGHT_BYTES_MAX);
-        Self { bytes, in_flight: Semaphore::new(in_flight_bytes_max as usize), in_flight_bytes_max }
+        Self {
+            bytes,
+            in_flight: Semaphore::new(in_flight_bytes_max as usize),
+            in_flight_bytes_max,
+        }
     }
 
     /// Waits until the budget has room for a write of `bytes`.
     async fn reserve(&self, bytes: u64) -> Result<SemaphorePermit<'_>, Status> {
-        let permit = self.in_flight.acquire_many(bytes.min(self.in_flight_bytes_max) as u32);
-        timeout(ADMISSION_TIMEOUT, permit).await.ok().and_then(Result::ok).ok_or_else(too_many_requests)
+        let permit = self
+            .in_flight
+            .acquire_many(bytes.min(self.in_flight_bytes_max) as u32);
+        timeout(ADMISSION_TIMEOUT, permit)
+            .await
+            .ok()
+            .and_then(Result::ok)
+            .ok_or_else(too_many_requests)
     }
 }
 
@@ -71,7 +83,9 @@ impl Member {
     /// Returns the quota that applies to writes at this member, in bytes.
     pub(crate) fn quota_bytes(&self) -> u64 {
         let lowest = self.feeds().limits().quotas.lowest();
-        lowest.map_or(u64::MAX, |(bytes, _)| bytes).min(self.own_quota_bytes())
+        lowest
+            .map_or(u64::MAX, |(bytes, _)| bytes)
+            .min(self.own_quota_bytes())
     }
 
     /// Returns a command's share of the writes in flight, which the caller holds until the command is applied.
@@ -88,13 +102,22 @@ impl Member {
         let permit = self.shared.quota.reserve(added_bytes).await?;
         let (is_published, is_alarmed) = {
             let limits = self.feeds().limits();
-            let is_alarmed = limits.alarms.iter().any(|alarm| alarm.kind == Alarm::NO_SPACE);
+            let is_alarmed = limits
+                .alarms
+                .iter()
+                .any(|alarm| alarm.kind == Alarm::NO_SPACE);
             (limits.quotas.of(self.node().id()).is_some(), is_alarmed)
         };
         // While a member runs an earlier version, the state has no quotas, and each member limits its own clients.
-        let is_full = !is_published && self.feeds().size_bytes() + added_bytes > self.own_quota_bytes();
+        let is_full =
+            !is_published && self.feeds().size_bytes() + added_bytes > self.own_quota_bytes();
         // Another member may have just cleared the alarm.
-        if is_full || (is_alarmed && self.read(ReadLevel::Linearizable, State::refuses_writes).await?) {
+        if is_full
+            || (is_alarmed
+                && self
+                    .read(ReadLevel::Linearizable, State::refuses_writes)
+                    .await?)
+        {
             return Err(from_store_refusal(&coordination::Refusal::NoSpace));
         }
         Ok(Some(permit))
@@ -114,19 +137,29 @@ pub(crate) fn condition(feeds: &Feeds, own_quota_bytes: u64) -> Option<Condition
         byte_size(size_bytes),
         byte_size(quota_bytes)
     );
-    let warning =
-        |subject, cause, remedy| Some(Condition::warning(ProblemKind::Other, cause, remedy).subject(subject));
+    let warning = |subject, cause, remedy| {
+        Some(Condition::warning(ProblemKind::Other, cause, remedy).subject(subject))
+    };
     if limits.quotas.alarm().is_some() {
         warning(
             "NOSPACE",
             format!("the alarm NOSPACE is raised, so puts and lease grants are refused: {usage}"),
             REMEDY,
         )
-    } else if limits.is_enforced && limits.alarms.iter().any(|alarm| alarm.kind == Alarm::NO_SPACE) {
+    } else if limits.is_enforced
+        && limits
+            .alarms
+            .iter()
+            .any(|alarm| alarm.kind == Alarm::NO_SPACE)
+    {
         let cause = "a client has raised the alarm NOSPACE, so puts and lease grants are refused";
         warning("NOSPACE", cause.to_owned(), "run `etcdctl alarm disarm`")
     } else if size_bytes > low_water_bytes(quota_bytes) {
-        warning("quota", format!("the quota is nearly used up: {usage}"), REMEDY)
+        warning(
+            "quota",
+            format!("the quota is nearly used up: {usage}"),
+            REMEDY,
+        )
     } else {
         None
     }
@@ -140,13 +173,19 @@ mod tests {
     async fn write_beyond_in_flight_budget_waits_or_times_out() {
         let quota = Quota::new(&ServerConfig::default().quota_bytes(Some(64 << 20)));
         let whole_budget = quota.reserve(u64::MAX).await.unwrap();
-        assert_eq!(quota.reserve(1).await.unwrap_err().message(), too_many_requests().message());
+        assert_eq!(
+            quota.reserve(1).await.unwrap_err().message(),
+            too_many_requests().message()
+        );
         drop(whole_budget);
         assert_eq!(quota.reserve(8 << 20).await.unwrap().num_permits(), 8 << 20);
     }
 
     #[test]
     fn default_quota_leaves_room_for_two_further_states() {
-        assert_eq!([64, 256, 1024, 16_384].map(|mib| quota_within(mib << 20) >> 20), [8, 42, 298, 5418]);
+        assert_eq!(
+            [64, 256, 1024, 16_384].map(|mib| quota_within(mib << 20) >> 20),
+            [8, 42, 298, 5418]
+        );
     }
 }

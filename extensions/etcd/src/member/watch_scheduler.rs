@@ -52,8 +52,16 @@ impl WatchScheduler {
     /// Registers a stream and returns its waker.
     pub(crate) fn register(&self) -> ScheduledWaker {
         let (task, is_queued, watchers) = Default::default();
-        let stream = Arc::new(QueuedStream { task, is_queued, watchers, queue: self.0.clone() });
-        ScheduledWaker { waker: stream.clone().into(), stream }
+        let stream = Arc::new(QueuedStream {
+            task,
+            is_queued,
+            watchers,
+            queue: self.0.clone(),
+        });
+        ScheduledWaker {
+            waker: stream.clone().into(),
+            stream,
+        }
     }
 }
 
@@ -109,16 +117,29 @@ mod tests {
         const STREAMS_PER_BATCH: usize = WATCHERS_PER_BATCH / 4;
         let (scheduler, wake_in_batches) = WatchScheduler::new();
         let mut wake_in_batches = pin!(wake_in_batches);
-        let streams: Vec<_> =
-            (0..=STREAMS_PER_BATCH).map(|_| (scheduler.register(), Arc::<Task>::default())).collect();
+        let streams: Vec<_> = (0..=STREAMS_PER_BATCH)
+            .map(|_| (scheduler.register(), Arc::<Task>::default()))
+            .collect();
         let event_for = |(waker, task): &(ScheduledWaker, Arc<Task>)| {
-            waker.context(&Context::from_waker(&task.clone().into()), 4).waker().wake_by_ref();
+            waker
+                .context(&Context::from_waker(&task.clone().into()), 4)
+                .waker()
+                .wake_by_ref();
         };
         let mut next_batch = || {
-            assert!(wake_in_batches.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-            [0, STREAMS_PER_BATCH - 1, STREAMS_PER_BATCH].map(|at| streams[at].1.0.load(Ordering::Relaxed))
+            assert!(
+                wake_in_batches
+                    .as_mut()
+                    .poll(&mut Context::from_waker(Waker::noop()))
+                    .is_pending()
+            );
+            [0, STREAMS_PER_BATCH - 1, STREAMS_PER_BATCH]
+                .map(|at| streams[at].1.0.load(Ordering::Relaxed))
         };
-        streams.iter().flat_map(|stream| [stream; 2]).for_each(event_for);
+        streams
+            .iter()
+            .flat_map(|stream| [stream; 2])
+            .for_each(event_for);
         assert_eq!(next_batch(), [1, 1, 0]);
         assert_eq!(next_batch(), [1, 1, 1]);
         event_for(&streams[0]);

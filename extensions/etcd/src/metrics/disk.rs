@@ -9,12 +9,14 @@ use consensus_api::internal::lock;
 use node::internal::{Buckets, Histogram};
 use quorate::health::Findings;
 use quorate::storage::{
-    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StorageError, WriteSeq,
+    Batch, DiskSpace, Identity, LogStorage, Recovered, Repair, SnapshotStorage, StorageError,
+    WriteSeq,
 };
 
 /// etcd's buckets for syncs and commits, in seconds.
 pub(super) static SYNC_BUCKETS: Buckets<14> = Buckets::new([
-    0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096, 8.192,
+    0.001, 0.002, 0.004, 0.008, 0.016, 0.032, 0.064, 0.128, 0.256, 0.512, 1.024, 2.048, 4.096,
+    8.192,
 ]);
 
 /// The durations of syncs, in [`SYNC_BUCKETS`].
@@ -32,11 +34,19 @@ pub(super) struct MeteredLog<L> {
 
 impl<L> MeteredLog<L> {
     pub(super) fn new(log: L, syncs: Arc<Mutex<SyncHistogram>>) -> Self {
-        Self { log, syncs, in_flight: VecDeque::new(), last_sync_at: Instant::now() }
+        Self {
+            log,
+            syncs,
+            in_flight: VecDeque::new(),
+            last_sync_at: Instant::now(),
+        }
     }
 }
 
-#[warn(clippy::missing_trait_methods, reason = "a default method would hide the method of the wrapped value")]
+#[warn(
+    clippy::missing_trait_methods,
+    reason = "a default method would hide the method of the wrapped value"
+)]
 impl<L: LogStorage> LogStorage for MeteredLog<L> {
     type Reader = L::Reader;
 

@@ -28,7 +28,11 @@ pub struct Meters {
 impl Default for Meters {
     fn default() -> Self {
         let syncs = Arc::new(Mutex::new(Histogram::new(&SYNC_BUCKETS)));
-        Self { syncs, peers: Arc::default(), failed_proposals: Arc::default() }
+        Self {
+            syncs,
+            peers: Arc::default(),
+            failed_proposals: Arc::default(),
+        }
     }
 }
 
@@ -50,11 +54,23 @@ impl Meters {
 
     pub(crate) fn render(&self, page: &mut Exposition) {
         let failed = self.failed_proposals.load(Ordering::Relaxed);
-        page.counter("etcd_server_proposals_failed_total", "Proposals that failed or timed out.", failed);
+        page.counter(
+            "etcd_server_proposals_failed_total",
+            "Proposals that failed or timed out.",
+            failed,
+        );
         let syncs = lock(&self.syncs).samples();
         // There is no database file: a change is committed once it is durable in the log.
-        for name in ["etcd_disk_wal_fsync_duration_seconds", "etcd_disk_backend_commit_duration_seconds"] {
-            page.family(name, "histogram", "Time until a write to the log is durable.").samples(&[], &syncs);
+        for name in [
+            "etcd_disk_wal_fsync_duration_seconds",
+            "etcd_disk_backend_commit_duration_seconds",
+        ] {
+            page.family(
+                name,
+                "histogram",
+                "Time until a write to the log is durable.",
+            )
+            .samples(&[], &syncs);
         }
         let peers = lock(&self.peers).clone();
         peers.render(page);

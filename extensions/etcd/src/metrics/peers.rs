@@ -19,8 +19,8 @@ use quorate::transport::{
 
 /// etcd's buckets for round trips, in seconds.
 static ROUND_TRIP_BUCKETS: Buckets<16> = Buckets::new([
-    0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048, 0.4096,
-    0.8192, 1.6384, 3.2768,
+    0.0001, 0.0002, 0.0004, 0.0008, 0.0016, 0.0032, 0.0064, 0.0128, 0.0256, 0.0512, 0.1024, 0.2048,
+    0.4096, 0.8192, 1.6384, 3.2768,
 ]);
 /// The first byte of a health query and of a health report. The protocol between members pins both.
 const HEALTH_QUERY: u8 = 23;
@@ -42,14 +42,24 @@ struct Peer {
 
 /// Returns the ID of the health check that `frame` belongs to, if the frame is a message of this `kind`.
 fn health_check_id(frame: &Frame, kind: u8) -> Option<[u8; 8]> {
-    frame.head.last_chunk().copied().filter(|_| frame.head.first() == Some(&kind))
+    frame
+        .head
+        .last_chunk()
+        .copied()
+        .filter(|_| frame.head.first() == Some(&kind))
 }
 
 impl Peers {
     fn peer(&mut self, node: NodeId) -> &mut Peer {
         self.0.entry(node).or_insert_with(|| {
             let round_trips = Histogram::new(&ROUND_TRIP_BUCKETS);
-            Peer { sent_bytes: 0, received_bytes: 0, send_failures: 0, round_trips, check: None }
+            Peer {
+                sent_bytes: 0,
+                received_bytes: 0,
+                send_failures: 0,
+                round_trips,
+                check: None,
+            }
         })
     }
 
@@ -60,16 +70,33 @@ impl Peers {
                 family.sample(&[(label, &format!("{:x}", node.0))], value(peer));
             }
         };
-        counter("etcd_network_peer_sent_bytes_total", "Bytes sent to a peer.", "To", |it| it.sent_bytes);
-        counter("etcd_network_peer_received_bytes_total", "Bytes received from a peer.", "From", |it| {
-            it.received_bytes
-        });
+        counter(
+            "etcd_network_peer_sent_bytes_total",
+            "Bytes sent to a peer.",
+            "To",
+            |it| it.sent_bytes,
+        );
+        counter(
+            "etcd_network_peer_received_bytes_total",
+            "Bytes received from a peer.",
+            "From",
+            |it| it.received_bytes,
+        );
         let help = "Messages that could not be sent to a peer.";
-        counter("etcd_network_peer_sent_failures_total", help, "To", |it| it.send_failures);
+        counter("etcd_network_peer_sent_failures_total", help, "To", |it| {
+            it.send_failures
+        });
         let name = "etcd_network_peer_round_trip_time_seconds";
-        let mut family = page.family(name, "histogram", "Time from a health query to the peer's response.");
+        let mut family = page.family(
+            name,
+            "histogram",
+            "Time from a health query to the peer's response.",
+        );
         for (node, peer) in &self.0 {
-            family.samples(&[("To", &format!("{:x}", node.0))], &peer.round_trips.samples());
+            family.samples(
+                &[("To", &format!("{:x}", node.0))],
+                &peer.round_trips.samples(),
+            );
         }
     }
 }
@@ -86,7 +113,10 @@ impl<T> MeteredTransport<T> {
     }
 }
 
-#[warn(clippy::missing_trait_methods, reason = "a default method would hide the method of the wrapped value")]
+#[warn(
+    clippy::missing_trait_methods,
+    reason = "a default method would hide the method of the wrapped value"
+)]
 impl<T: Transport> Transport for MeteredTransport<T> {
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
         let (bytes, query) = (frame.len() as u64, health_check_id(&frame, HEALTH_QUERY));
@@ -121,7 +151,12 @@ impl<T: Transport> Transport for MeteredTransport<T> {
 
     /// Counts a failure for each unreachable peer. The node sends no health query to such a peer, while etcd would send and fail.
     fn check_health(&self, findings: &mut Findings) {
-        for connection in self.transport.peers().iter().filter(|it| it.reach == ConnectionState::Closed) {
+        for connection in self
+            .transport
+            .peers()
+            .iter()
+            .filter(|it| it.reach == ConnectionState::Closed)
+        {
             lock(&self.peers).peer(connection.peer).send_failures += 1;
         }
         self.transport.check_health(findings);

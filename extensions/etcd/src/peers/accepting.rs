@@ -21,10 +21,9 @@ impl Accepting {
     /// Wraps `stream`. With `accepts_plaintext`, a caller may omit TLS.
     pub(super) fn wrap(stream: ByteStream, tls: PeerTls, accepts_plaintext: bool) -> ByteStream {
         let from = stream.remote_addr();
-        let wrapped =
-            ByteStream::new(Self::Handshake(Box::pin(
-                async move { tls.accept(stream, accepts_plaintext).await },
-            )));
+        let wrapped = ByteStream::new(Self::Handshake(Box::pin(async move {
+            tls.accept(stream, accepts_plaintext).await
+        })));
         from.into_iter().fold(wrapped, ByteStream::with_remote_addr)
     }
 
@@ -52,7 +51,11 @@ impl AsyncRead for Accepting {
 }
 
 impl AsyncWrite for Accepting {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         ready!(self.poll_open(cx))?.poll_write(cx, bytes)
     }
 

@@ -21,7 +21,9 @@ impl Dialer for PeerDialer {
     async fn dial(&self, target: &str) -> io::Result<ByteStream> {
         let (host, address) = target.split_once('@').unwrap_or((target, target));
         let stream = connect(address).await?;
-        let Some(tls) = &self.tls else { return Ok(stream) };
+        let Some(tls) = &self.tls else {
+            return Ok(stream);
+        };
         match tls.connect(stream, host).await {
             Err(_) if self.allows_plaintext => connect(address).await,
             outcome => outcome,
@@ -34,7 +36,10 @@ impl Dialer for PeerDialer {
             Some(_) => vec![address.to_owned()],
             None => TcpDialer::default().resolve(address).await?,
         };
-        Ok(resolved.iter().map(|resolved| format!("{}@{resolved}", host(address))).collect())
+        Ok(resolved
+            .iter()
+            .map(|resolved| format!("{}@{resolved}", host(address)))
+            .collect())
     }
 
     fn check_address(&self, address: &str) -> Result<String, TransportError> {

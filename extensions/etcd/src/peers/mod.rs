@@ -49,14 +49,23 @@ impl PeerPorts {
     /// # Errors
     /// A message that names the port or the file.
     pub async fn open(settings: &Settings) -> Result<Self, String> {
-        let tls = settings.peer_tls.as_ref().map(load_tls).transpose().map_err(|error| error.to_string())?;
+        let tls = settings
+            .peer_tls
+            .as_ref()
+            .map(load_tls)
+            .transpose()
+            .map_err(|error| error.to_string())?;
         let (mut connections, mut exposed) = (Vec::new(), Vec::new());
         for port in &settings.peer_ports {
             let listener = listen(&port.address, settings.reuses_ports).await?;
             exposed.extend(Some(port).filter(|_| !listener.is_local));
             connections.push(listener.incoming);
         }
-        Ok(Self { connections, tls, secret: load_secret(settings, &exposed)? })
+        Ok(Self {
+            connections,
+            tls,
+            secret: load_secret(settings, &exposed)?,
+        })
     }
 
     /// Returns the transport of the member `id`, which dials `members`.
@@ -69,26 +78,65 @@ impl PeerPorts {
         id: NodeId,
         members: &[(NodeId, String)],
     ) -> Result<(Tcp, PeerCredentials), TransportError> {
-        let has_unix_peers = members.iter().any(|(_, address)| socket_path(address).is_some());
-        let needs_outer_tls = has_unix_peers || settings.peer_ports.iter().any(|port| port.accepts_plaintext);
-        let built_in_tls =
-            self.tls.as_ref().filter(|_| !needs_outer_tls).map_or(Ok(None), PeerTls::built_in)?;
-        let outer_tls = self.tls.filter(|_| built_in_tls.is_none()).inspect(PeerTls::warn_if_unusable);
-        let credentials = PeerCredentials { secret: self.secret, built_in_tls, outer_tls };
-        let sources = self.connections.into_iter().zip(&settings.peer_ports).map(|(incoming, port)| {
-            (incoming, credentials.outer_tls.clone().filter(|_| port.accepts_tls), port.accepts_plaintext)
-        });
+        let has_unix_peers = members
+            .iter()
+            .any(|(_, address)| socket_path(address).is_some());
+        let needs_outer_tls = has_unix_peers
+            || settings
+                .peer_ports
+                .iter()
+                .any(|port| port.accepts_plaintext);
+        let built_in_tls = self
+            .tls
+            .as_ref()
+            .filter(|_| !needs_outer_tls)
+            .map_or(Ok(None), PeerTls::built_in)?;
+        let outer_tls = self
+            .tls
+            .filter(|_| built_in_tls.is_none())
+            .inspect(PeerTls::warn_if_unusable);
+        let credentials = PeerCredentials {
+            secret: self.secret,
+            built_in_tls,
+            outer_tls,
+        };
+        let sources =
+            self.connections
+                .into_iter()
+                .zip(&settings.peer_ports)
+                .map(|(incoming, port)| {
+                    (
+                        incoming,
+                        credentials.outer_tls.clone().filter(|_| port.accepts_tls),
+                        port.accepts_plaintext,
+                    )
+                });
         let config = TcpConfig::default()
             .frame_bytes_max(settings.node_config.command_bytes_max + FRAME_OVERHEAD_BYTES);
         let mut transport =
             Tcp::from_incoming(id, members.to_vec(), merge(sources.collect())).with_config(config);
         if has_unix_peers || credentials.outer_tls.is_some() {
-            let allows_plaintext = settings.peer_tls.as_ref().is_some_and(|tls| tls.dials_plaintext);
-            transport =
-                transport.with_dialer(PeerDialer { tls: credentials.outer_tls.clone(), allows_plaintext });
+            let allows_plaintext = settings
+                .peer_tls
+                .as_ref()
+                .is_some_and(|tls| tls.dials_plaintext);
+            transport = transport.with_dialer(PeerDialer {
+                tls: credentials.outer_tls.clone(),
+                allows_plaintext,
+            });
         }
-        let transport = credentials.secret.clone().into_iter().fold(transport, Tcp::with_secret);
-        Ok((credentials.built_in_tls.iter().fold(transport, Tcp::with_tls), credentials))
+        let transport = credentials
+            .secret
+            .clone()
+            .into_iter()
+            .fold(transport, Tcp::with_secret);
+        Ok((
+            credentials
+                .built_in_tls
+                .iter()
+                .fold(transport, Tcp::with_tls),
+            credentials,
+        ))
     }
 }
 
@@ -104,30 +152,46 @@ fn merge(mut ports: Vec<(Incoming, Option<PeerTls>, bool)>) -> Incoming {
     if let [(_, None, _)] = ports[..] {
         return ports.remove(0).0;
     }
-    Incoming::new(select_all(ports.into_iter().map(|(incoming, tls, accepts_plaintext)| {
-        let connections =
-            unfold(incoming, |mut incoming| async move { Some((incoming.accept().await, incoming)) });
-        let wrap = move |stream| match &tls {
-            Some(tls) => Accepting::wrap(stream, tls.clone(), accepts_plaintext),
-            None => stream,
-        };
-        connections.map(move |accepted| accepted.map(&wrap)).boxed()
-    })))
+    Incoming::new(select_all(ports.into_iter().map(
+        |(incoming, tls, accepts_plaintext)| {
+            let connections = unfold(incoming, |mut incoming| async move {
+                Some((incoming.accept().await, incoming))
+            });
+            let wrap = move |stream| match &tls {
+                Some(tls) => Accepting::wrap(stream, tls.clone(), accepts_plaintext),
+                None => stream,
+            };
+            connections.map(move |accepted| accepted.map(&wrap)).boxed()
+        },
+    )))
 }
 
 /// Loads the members' shared secret. Without a secret or verified certificates, any host that reaches an `exposed` port can pose as a
 /// member and bypass authentication. That causes a warning, or an error if clients need certificates and the port has no TLS at all.
 fn load_secret(settings: &Settings, exposed: &[&Port]) -> Result<Option<Secret>, String> {
     if let Some(file) = &settings.peer_secret {
-        return Secret::from_file(file).map(Some).map_err(|error| format!("--peer-secret-file: {error}"));
+        return Secret::from_file(file)
+            .map(Some)
+            .map_err(|error| format!("--peer-secret-file: {error}"));
     }
-    let verifies_callers = settings.peer_tls.as_ref().is_some_and(|tls| tls.config.port.authority.is_some());
-    for port in exposed.iter().filter(|port| port.accepts_plaintext || !verifies_callers) {
+    let verifies_callers = settings
+        .peer_tls
+        .as_ref()
+        .is_some_and(|tls| tls.config.port.authority.is_some());
+    for port in exposed
+        .iter()
+        .filter(|port| port.accepts_plaintext || !verifies_callers)
+    {
         let warning = format!(
             "any host that reaches {} can change all data: give --peer-secret-file to all members, or use only https:// with --peer-trusted-ca-file",
             port.address
         );
-        if !port.accepts_tls && settings.tls.as_ref().is_some_and(|tls| tls.config.authority.is_some()) {
+        if !port.accepts_tls
+            && settings
+                .tls
+                .as_ref()
+                .is_some_and(|tls| tls.config.authority.is_some())
+        {
             return Err(format!("clients need a certificate, but {warning}"));
         }
         tracing::warn!("{warning}");
@@ -153,10 +217,17 @@ impl PeerCredentials {
     async fn reload_periodically(&self, failures: &ReloadFailures) {
         loop {
             sleep(RELOAD_INTERVAL).await;
-            let (certificates, secrets) = ("the certificates for members", "the secrets for members");
-            self.built_in_tls.iter().for_each(|tls| failures.record(certificates, tls.reload()));
-            self.outer_tls.iter().for_each(|tls| failures.record(certificates, tls.reload()));
-            self.secret.iter().for_each(|secret| failures.record(secrets, secret.reload()));
+            let (certificates, secrets) =
+                ("the certificates for members", "the secrets for members");
+            self.built_in_tls
+                .iter()
+                .for_each(|tls| failures.record(certificates, tls.reload()));
+            self.outer_tls
+                .iter()
+                .for_each(|tls| failures.record(certificates, tls.reload()));
+            self.secret
+                .iter()
+                .for_each(|secret| failures.record(secrets, secret.reload()));
         }
     }
 }
@@ -178,10 +249,19 @@ mod tests {
             let exposed: Vec<_> = settings.peer_ports.iter().filter(|_| is_exposed).collect();
             load_secret(&settings, &exposed).map(|secret| secret.is_some())
         };
-        let closed = "--listen-client-urls=https://a:1 --cert-file=c --key-file=k --trusted-ca-file=a";
-        assert!(secret(closed, true).unwrap_err().contains("give --peer-secret-file"));
+        let closed =
+            "--listen-client-urls=https://a:1 --cert-file=c --key-file=k --trusted-ca-file=a";
+        assert!(
+            secret(closed, true)
+                .unwrap_err()
+                .contains("give --peer-secret-file")
+        );
         assert_eq!(secret(closed, false), Ok(false));
         assert_eq!(secret("--name=a", true), Ok(false));
-        assert!(secret("--peer-secret-file=/nowhere", true).unwrap_err().contains("/nowhere"));
+        assert!(
+            secret("--peer-secret-file=/nowhere", true)
+                .unwrap_err()
+                .contains("/nowhere")
+        );
     }
 }

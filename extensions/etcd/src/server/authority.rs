@@ -81,7 +81,11 @@ impl AuthorityFilter {
             into.set_filled(start);
             while !self.input.is_empty() && self.advance().is_some() {}
         }
-        into.put_slice(&self.output.split_to(into.remaining().min(self.output.len())));
+        into.put_slice(
+            &self
+                .output
+                .split_to(into.remaining().min(self.output.len())),
+        );
         if self.next == Next::Unfiltered && self.output.is_empty() {
             (self.input, self.output) = Default::default(); // frees the buffers
         }
@@ -91,13 +95,18 @@ impl AuthorityFilter {
     /// Processes the start of the input. Returns `None` if that needs more input.
     fn advance(&mut self) -> Option<()> {
         match self.next {
-            Next::Preface if self.input.starts_with(PREFACE) => self.pass(PREFACE.len(), Next::Frame),
+            Next::Preface if self.input.starts_with(PREFACE) => {
+                self.pass(PREFACE.len(), Next::Frame)
+            }
             Next::Preface if PREFACE.starts_with(&self.input) => return None,
             Next::Preface | Next::Unfiltered => self.pass(self.input.len(), Next::Unfiltered),
             Next::Payload(left) if left <= self.input.len() => self.pass(left, Next::Frame),
-            Next::Payload(left) => self.pass(self.input.len(), Next::Payload(left - self.input.len())),
+            Next::Payload(left) => {
+                self.pass(self.input.len(), Next::Payload(left - self.input.len()))
+            }
             Next::Frame => {
-                let &[high, middle, low, kind, flags, ..] = self.input.first_chunk::<FRAME_HEADER_BYTES>()?;
+                let &[high, middle, low, kind, flags, ..] =
+                    self.input.first_chunk::<FRAME_HEADER_BYTES>()?;
                 let length = usize::from(high) << 16 | usize::from(middle) << 8 | usize::from(low);
                 if kind == HEADERS && length <= PAYLOAD_BYTES_MAX {
                     self.filter_headers(length, flags)?;
@@ -113,11 +122,19 @@ impl AuthorityFilter {
     fn filter_headers(&mut self, length: usize, flags: u8) -> Option<()> {
         let frame = self.input.get(..FRAME_HEADER_BYTES + length)?;
         let Some(value) = invalid_authority(frame, flags) else {
-            self.pass(frame.len(), if self.has_replaced { Next::Frame } else { Next::Unfiltered });
+            self.pass(
+                frame.len(),
+                if self.has_replaced {
+                    Next::Frame
+                } else {
+                    Next::Unfiltered
+                },
+            );
             return Some(());
         };
         // A frame starts with its length, in 3 bytes.
-        self.output.put_uint((length - value.len() + REPLACEMENT.len()) as u64, 3);
+        self.output
+            .put_uint((length - value.len() + REPLACEMENT.len()) as u64, 3);
         for part in [&frame[3..value.start], REPLACEMENT, &frame[value.end..]] {
             self.output.extend_from_slice(part);
         }
@@ -138,7 +155,11 @@ impl AuthorityFilter {
 /// `CONTINUATION` frames need no search.
 fn invalid_authority(frame: &[u8], flags: u8) -> Option<Range<usize>> {
     let mut fields = frame.get(FRAME_HEADER_BYTES..)?;
-    let padding = if flags & PADDED == 0 { 0 } else { usize::from(*fields.split_off_first()?) };
+    let padding = if flags & PADDED == 0 {
+        0
+    } else {
+        usize::from(*fields.split_off_first()?)
+    };
     fields.split_off(..if flags & PRIORITY == 0 { 0 } else { 5 })?;
     fields = fields.get(..fields.len().checked_sub(padding)?)?;
     let position = |rest: &[u8]| frame.len() - padding - rest.len();
@@ -154,13 +175,17 @@ fn invalid_authority(frame: &[u8], flags: u8) -> Option<Range<usize>> {
             continue;
         }
         let is_authority = match index {
-            0 => take_string(&mut fields)?.decode().is_some_and(|name| *name == *b":authority"),
+            0 => take_string(&mut fields)?
+                .decode()
+                .is_some_and(|name| *name == *b":authority"),
             _ => index == AUTHORITY_INDEX,
         };
         let start = position(fields);
         let value = take_string(&mut fields)?;
         if is_authority {
-            let is_valid = value.decode().is_some_and(|text| Authority::try_from(&*text).is_ok());
+            let is_valid = value
+                .decode()
+                .is_some_and(|text| Authority::try_from(&*text).is_ok());
             // Any replacement would be longer than an empty value.
             return (!is_valid && !value.bytes.is_empty()).then(|| start..position(fields));
         }
@@ -176,14 +201,21 @@ struct Encoded<'a> {
 impl Encoded<'_> {
     /// Returns the text, or `None` if its Huffman code has a character that no authority has.
     fn decode(&self) -> Option<Cow<'_, [u8]>> {
-        if self.is_huffman { huffman::decode(self.bytes).map(Cow::Owned) } else { Some(self.bytes.into()) }
+        if self.is_huffman {
+            huffman::decode(self.bytes).map(Cow::Owned)
+        } else {
+            Some(self.bytes.into())
+        }
     }
 }
 
 fn take_string<'a>(from: &mut &'a [u8]) -> Option<Encoded<'a>> {
     let is_huffman = *from.first()? >= 0x80;
     let length = take_integer(from, 7)?;
-    Some(Encoded { bytes: from.split_off(..length)?, is_huffman })
+    Some(Encoded {
+        bytes: from.split_off(..length)?,
+        is_huffman,
+    })
 }
 
 /// Consumes an HPACK integer that starts in the lowest `prefix_bits` of a byte.

@@ -85,14 +85,22 @@ impl<I: AsyncWrite + Unpin> Buffer<I> {
 }
 
 impl<I: AsyncRead + Unpin> AsyncRead for BufferedStream<I> {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         let Buffer { stream, filter, .. } = &mut *self.buffer();
         filter.poll_read(Pin::new(stream), cx, into)
     }
 }
 
 impl<I: AsyncWrite + Unpin> AsyncWrite for BufferedStream<I> {
-    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         let mut buffer = self.buffer();
         if buffer.bytes.len() == BUFFER_BYTES_MAX {
             ready!(buffer.poll_send(cx))?;

@@ -49,7 +49,12 @@ struct RevisionSamples(VecDeque<(Instant, Revision)>);
 
 impl RevisionSamples {
     /// Records `newest`, then removes the samples that are at least `time` old and returns the newest removed revision.
-    fn record_and_expire(&mut self, time: Duration, newest: Revision, now: Instant) -> Option<Revision> {
+    fn record_and_expire(
+        &mut self,
+        time: Duration,
+        newest: Revision,
+        now: Instant,
+    ) -> Option<Revision> {
         self.0.push_back((now, newest));
         let mut found = None;
         while let Some((at, revision)) = self.0.front()

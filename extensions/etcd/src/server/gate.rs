@@ -50,7 +50,9 @@ impl Gate {
         let (mut phase, mut availability) = (self.0.subscribe(), member.availability());
         let gives_up = async {
             sleep(WAIT_MIN).await;
-            let _ = availability.wait_for(|availability| *availability != Availability::Available).await;
+            let _ = availability
+                .wait_for(|availability| *availability != Availability::Available)
+                .await;
         };
         tokio::select! {
             _ = phase.wait_for(|phase| *phase != Phase::Closed) => {}
@@ -88,9 +90,18 @@ impl Gate {
     /// Opens the gate after `wait` if the accounts match the digest in `file`. Never returns.
     async fn open_alone(&self, member: &Member, wait: Duration, file: &Path) {
         sleep(wait).await;
-        let _ = member.status().clone().wait_for(|status| status.applied >= status.commit).await;
-        if fs::read(file).await.is_ok_and(|recorded| recorded == digest(&member.accounts())) {
-            tracing::warn!("the cluster is not available yet; serializable reads may return stale data");
+        let _ = member
+            .status()
+            .clone()
+            .wait_for(|status| status.applied >= status.commit)
+            .await;
+        if fs::read(file)
+            .await
+            .is_ok_and(|recorded| recorded == digest(&member.accounts()))
+        {
+            tracing::warn!(
+                "the cluster is not available yet; serializable reads may return stale data"
+            );
             self.0.send_if_modified(|phase| {
                 let was_closed = *phase == Phase::Closed;
                 if was_closed {
@@ -123,7 +134,13 @@ async fn record_accounts(member: &Member, file: &Path) {
 
 async fn write(file: &Path, content: &[u8]) -> io::Result<()> {
     let mut options = fs::File::options();
-    let mut file = options.write(true).create(true).truncate(false).mode(0o600).open(file).await?;
+    let mut file = options
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .open(file)
+        .await?;
     file.write_all(content).await?;
     file.flush().await?;
     file.sync_data().await

@@ -12,7 +12,10 @@ pub(crate) async fn handle(member: &Member, method: Method, uri: Uri) -> Respons
     if !matches!(method, Method::GET | Method::HEAD) {
         return text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     }
-    let (path, query) = (uri.path().trim_end_matches('/'), Query(uri.query().unwrap_or_default()));
+    let (path, query) = (
+        uri.path().trim_end_matches('/'),
+        Query(uri.query().unwrap_or_default()),
+    );
     if let Some(checks) = Check::select(path, query) {
         return match probes::run(member, checks, query).await {
             Ok(lines) => text(StatusCode::OK, &lines),
@@ -29,9 +32,11 @@ pub(crate) async fn handle(member: &Member, method: Method, uri: Uri) -> Respons
             json(StatusCode::OK, versions)
         }
         "/metrics" => match metrics::render(member).await {
-            Some(page) => {
-                response_with_type(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page)
-            }
+            Some(page) => response_with_type(
+                StatusCode::OK,
+                "text/plain; version=0.0.4; charset=utf-8",
+                page,
+            ),
             None => text(StatusCode::SERVICE_UNAVAILABLE, "the member has stopped\n"),
         },
         _ => text(StatusCode::NOT_FOUND, "404 page not found\n"),
@@ -40,9 +45,15 @@ pub(crate) async fn handle(member: &Member, method: Method, uri: Uri) -> Respons
 
 async fn health(member: &Member, query: Query<'_>) -> Response<String> {
     match probes::health(member, query).await {
-        Ok(()) => json(StatusCode::OK, r#"{"health":"true","reason":""}"#.to_owned()),
+        Ok(()) => json(
+            StatusCode::OK,
+            r#"{"health":"true","reason":""}"#.to_owned(),
+        ),
         Err(reason) => {
-            let body = format!(r#"{{"health":"false","reason":{}}}"#, serde_json::Value::from(reason));
+            let body = format!(
+                r#"{{"health":"false","reason":{}}}"#,
+                serde_json::Value::from(reason)
+            );
             json(StatusCode::SERVICE_UNAVAILABLE, body)
         }
     }
@@ -59,6 +70,8 @@ fn json(status: StatusCode, body: String) -> Response<String> {
 fn response_with_type(status: StatusCode, kind: &'static str, body: String) -> Response<String> {
     let mut response = Response::new(body);
     *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(kind));
+    response
+        .headers_mut()
+        .insert(CONTENT_TYPE, HeaderValue::from_static(kind));
     response
 }

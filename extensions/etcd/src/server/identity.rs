@@ -13,13 +13,19 @@ impl Server {
     /// Makes `MemberAdd` draw a random ID, so that a replaced member does not get the ID of its predecessor. A new member must then learn
     /// its ID from [`members`](Self::members) instead of [`member_id`](crate::member_id). Has no effect while a member runs version 0.1.1.
     pub fn assign_random_member_ids(&self) {
-        self.member.random_ids().of_members.store(true, Ordering::Relaxed);
+        self.member
+            .random_ids()
+            .of_members
+            .store(true, Ordering::Relaxed);
     }
 
     /// Selects the cluster ID in responses: the node's random [cluster ID](quorate::Node::cluster_id), or by default a hash of the cluster's
     /// name. All members must select the same.
     pub fn set_random_cluster_id(&self, is_random: bool) {
-        self.member.random_ids().of_cluster.store(is_random, Ordering::Relaxed);
+        self.member
+            .random_ids()
+            .of_cluster
+            .store(is_random, Ordering::Relaxed);
     }
 
     /// Returns the value of [`set_random_cluster_id`](Self::set_random_cluster_id).
@@ -29,7 +35,10 @@ impl Server {
 
     /// Sets a blocking function that returns the state after the last entry of this member's log. Without a majority, a snapshot then
     /// includes the entries that the member has not applied. Without the function, such a snapshot is refused. Only the first call counts.
-    pub fn set_log_replay(&self, replay: impl Fn() -> Result<State, String> + Send + Sync + 'static) {
+    pub fn set_log_replay(
+        &self,
+        replay: impl Fn() -> Result<State, String> + Send + Sync + 'static,
+    ) {
         let _ = self.member.log_replay().set(Arc::new(replay));
     }
 

@@ -121,10 +121,19 @@ impl Server {
         let node = member.node();
         tokio::spawn(node.supervise("the timer of leases", advance_lease_time(member.clone())));
         tokio::spawn(node.supervise("the expiry of leases", expire_leases(member.clone())));
-        tokio::spawn(node.supervise("the publication of the quota", quota::publish_quota(member.clone())));
+        tokio::spawn(node.supervise(
+            "the publication of the quota",
+            quota::publish_quota(member.clone()),
+        ));
         tokio::spawn(node.supervise("the timer of tokens", advance_token_time(member.clone())));
-        tokio::spawn(node.supervise("the promotion of new members", promote_periodically(member.clone())));
-        Self { member, gate: Gate::default() }
+        tokio::spawn(node.supervise(
+            "the promotion of new members",
+            promote_periodically(member.clone()),
+        ));
+        Self {
+            member,
+            gate: Gate::default(),
+        }
     }
 
     /// Holds back requests until [`announce`](Self::announce) succeeds, so that ports can open while the member replays its log.
@@ -135,7 +144,11 @@ impl Server {
     pub fn hold_requests(&self, file: PathBuf) {
         let wait = self.member.config().election_timeout.saturating_mul(2);
         let task = self.gate.close(self.member.clone(), wait, file);
-        tokio::spawn(self.member.node().supervise("the admission of requests", task));
+        tokio::spawn(
+            self.member
+                .node()
+                .supervise("the admission of requests", task),
+        );
     }
 
     /// Publishes this member's name and URLs for `MemberList`. Succeeds only if the cluster is available.
@@ -143,23 +156,37 @@ impl Server {
     /// # Errors
     /// If no majority responded in time. The call can be retried.
     pub async fn announce(&self, announcement: Announcement) -> Result<(), Status> {
-        self.member.announce_self(announcement).await.inspect(|()| self.gate.open())
+        self.member
+            .announce_self(announcement)
+            .await
+            .inspect(|()| self.gate.open())
     }
 
     /// Starts automatic compaction. All members should be given the same `retention`.
     pub fn retain(&self, retention: Retention) {
         let compaction = compact(self.member.clone(), retention);
-        tokio::spawn(self.member.node().supervise("automatic compaction", compaction));
+        tokio::spawn(
+            self.member
+                .node()
+                .supervise("automatic compaction", compaction),
+        );
     }
 
     /// Accepts clients until the node stops. Dropping the future closes their connections.
     pub async fn accept(&self, listener: TcpListener) {
-        self.accept_for(listener, PortServices::Everything, None).await;
+        self.accept_for(listener, PortServices::Everything, None)
+            .await;
     }
 
     /// Accepts clients like [`accept`](Self::accept), on a port that uses TLS or exposes only some services.
-    pub async fn accept_for(&self, listener: TcpListener, services: PortServices, tls: Option<Tls>) {
-        self.accept_from(listener.into(), services.into(), tls).await;
+    pub async fn accept_for(
+        &self,
+        listener: TcpListener,
+        services: PortServices,
+        tls: Option<Tls>,
+    ) {
+        self.accept_from(listener.into(), services.into(), tls)
+            .await;
     }
 
     /// Accepts clients like [`accept_for`](Self::accept_for), from any source of connections, such as a Unix socket.
@@ -169,9 +196,11 @@ impl Server {
         protocols: Protocols,
         tls: Option<Tls>,
     ) {
-        let _certificates = tls
-            .clone()
-            .map(|tls| self.member.node().add_health_check(move |findings| tls.check_health(findings)));
+        let _certificates = tls.clone().map(|tls| {
+            self.member
+                .node()
+                .add_health_check(move |findings| tls.check_health(findings))
+        });
         let limit = ConnectionLimit::Total(self.member.config().connections_max);
         let mut port = AcceptLoop::new("the client port", incoming, limit);
         let serve = |stream, _| handle_connection(stream, self.clone(), protocols, tls.clone());
@@ -187,7 +216,9 @@ impl Server {
 
 /// Periodically reloads the certificates of a port, if it has any. Never returns.
 async fn reload_periodically(tls: Option<&Tls>) {
-    let Some(tls) = tls else { return std::future::pending().await };
+    let Some(tls) = tls else {
+        return std::future::pending().await;
+    };
     let mut reloads = interval(TLS_RELOAD_INTERVAL);
     reloads.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -205,12 +236,19 @@ async fn promote_periodically(member: Member) {
 }
 
 /// Performs the TLS handshake if the port uses TLS, and serves the connection.
-async fn handle_connection(stream: ByteStream, server: Server, protocols: Protocols, tls: Option<Tls>) {
+async fn handle_connection(
+    stream: ByteStream,
+    server: Server,
+    protocols: Protocols,
+    tls: Option<Tls>,
+) {
     if let Some(tcp) = stream.as_tcp() {
         // HTTP/1 has no pings, so only TCP detects that the client of an idle stream has vanished.
         let _ = SockRef::from(tcp).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEP_ALIVE));
     }
-    let Some(tls) = tls else { return serve(stream, server, protocols, false, None).await };
+    let Some(tls) = tls else {
+        return serve(stream, server, protocols, false, None).await;
+    };
     if let Ok(Some((stream, user))) = timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
         serve(stream, server, protocols, true, user.map(Arc::from)).await;
     }
@@ -227,7 +265,10 @@ async fn serve(
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new());
     let mut http2 = builder.http2();
-    http2.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE).keep_alive_timeout(KEEP_ALIVE);
+    http2
+        .timer(TokioTimer::new())
+        .keep_alive_interval(KEEP_ALIVE)
+        .keep_alive_timeout(KEEP_ALIVE);
     // A client may have a stream for each of its watchers.
     http2.max_concurrent_streams(None);
     http2
@@ -237,8 +278,15 @@ async fn serve(
     http2.max_local_error_reset_streams(None);
     let stopped = stopped(server.member.availability());
     let stream = server.member.grpc_metrics().count_traffic(stream);
-    let service =
-        service_fn(move |request| admit(server.clone(), protocols, is_encrypted, user.clone(), request));
+    let service = service_fn(move |request| {
+        admit(
+            server.clone(),
+            protocols,
+            is_encrypted,
+            user.clone(),
+            request,
+        )
+    });
     let buffered = BufferedStream::new(stream);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(buffered.clone()), service));
     let ended = tokio::select! {
@@ -264,8 +312,9 @@ async fn admit(
     if let Some(refusal) = protocols.refusal(&request) {
         return Ok(refusal);
     }
-    let is_held =
-        gate.is_closed() && protocols != Protocols::Metrics && !protocols::is_about_process(&request);
+    let is_held = gate.is_closed()
+        && protocols != Protocols::Metrics
+        && !protocols::is_about_process(&request);
     // Boxed, so that the future of every other request stays small.
     if is_held
         && !Box::pin(gate.pass(&member)).await
@@ -285,10 +334,22 @@ async fn route(
     request: Request<Incoming>,
 ) -> Result<Response<Body>, Infallible> {
     let is_grpc = protocols::is_grpc(&request);
-    if services != PortServices::Metrics && !is_grpc && gateway::serves(&member, request.uri().path()) {
-        let client = gateway::Client { is_encrypted, has_user: user.is_some() };
+    if services != PortServices::Metrics
+        && !is_grpc
+        && gateway::serves(&member, request.uri().path())
+    {
+        let client = gateway::Client {
+            is_encrypted,
+            has_user: user.is_some(),
+        };
         let execute = |call| count_call(&member, None, call).unwrap_or_else(|never| match never {});
-        return Ok(Box::pin(gateway::handle(&member, client, request.map(Body::new), execute)).await);
+        return Ok(Box::pin(gateway::handle(
+            &member,
+            client,
+            request.map(Body::new),
+            execute,
+        ))
+        .await);
     }
     if services == PortServices::Metrics || !is_grpc {
         let (head, _) = request.into_parts();
@@ -318,18 +379,32 @@ async fn route_grpc(
     user: Option<Arc<str>>,
     request: Request<Body>,
 ) -> Result<Response<Body>, Infallible> {
-    let needs_leader = request.headers().get(NEEDS_LEADER).is_some_and(|value| value == "true");
+    let needs_leader = request
+        .headers()
+        .get(NEEDS_LEADER)
+        .is_some_and(|value| value == "true");
     if needs_leader && !has_leader(&member.status().borrow()) {
         return Ok(no_leader().into_http());
     }
-    let token = request.headers().get(TOKEN).or_else(|| request.headers().get(AUTHORIZATION));
+    let token = request
+        .headers()
+        .get(TOKEN)
+        .or_else(|| request.headers().get(AUTHORIZATION));
     let caller = match token {
         None if user.is_none() => Caller::Nobody,
-        _ => member.identify(token.map(HeaderValue::as_bytes), user.as_deref()).await,
+        _ => {
+            member
+                .identify(token.map(HeaderValue::as_bytes), user.as_deref())
+                .await
+        }
     };
     let as_caller = member.on_behalf_of(caller);
     let uri = request.uri().clone();
-    let (service, method) = uri.path().trim_start_matches('/').split_once('/').unwrap_or_default();
+    let (service, method) = uri
+        .path()
+        .trim_start_matches('/')
+        .split_once('/')
+        .unwrap_or_default();
     macro_rules! dispatch {
         ($server:ident) => {
             $server::new(as_caller)
@@ -339,12 +414,12 @@ async fn route_grpc(
         };
     }
     let response = match service {
-        _ if uri.path() == "/etcdserverpb.KV/Range" => {
-            range::handle(&as_caller, request).await.unwrap_or_else(Status::into_http)
-        }
-        _ if uri.path() == "/etcdserverpb.KV/Put" => {
-            put::handle(&as_caller, request).await.unwrap_or_else(Status::into_http)
-        }
+        _ if uri.path() == "/etcdserverpb.KV/Range" => range::handle(&as_caller, request)
+            .await
+            .unwrap_or_else(Status::into_http),
+        _ if uri.path() == "/etcdserverpb.KV/Put" => put::handle(&as_caller, request)
+            .await
+            .unwrap_or_else(Status::into_http),
         "etcdserverpb.KV" => dispatch!(KvServer),
         "etcdserverpb.Watch" if uri.path() == "/etcdserverpb.Watch/Watch" => {
             watch::handle(as_caller, request, needs_leader)

@@ -16,8 +16,13 @@ pub(super) struct Query<'a>(pub(super) &'a str);
 impl<'a> Query<'a> {
     /// Returns the value of each parameter `name`.
     fn values(self, name: &'a str) -> impl Iterator<Item = &'a str> {
-        let pairs = self.0.split('&').map(|part| part.split_once('=').unwrap_or((part, "")));
-        pairs.filter(move |(key, _)| *key == name).map(|(_, value)| value)
+        let pairs = self
+            .0
+            .split('&')
+            .map(|part| part.split_once('=').unwrap_or((part, "")));
+        pairs
+            .filter(move |(key, _)| *key == name)
+            .map(|(_, value)| value)
     }
 
     fn excludes(self, name: &str) -> bool {
@@ -27,8 +32,13 @@ impl<'a> Query<'a> {
 
 /// Runs the checks of `/health`. On failure, returns the reason.
 pub(super) async fn health(member: &Member, query: Query<'_>) -> Result<(), String> {
-    let alarm =
-        member.feeds().limits().alarms.iter().map(|alarm| alarm.name()).find(|name| !query.excludes(name));
+    let alarm = member
+        .feeds()
+        .limits()
+        .alarms
+        .iter()
+        .map(|alarm| alarm.name())
+        .find(|name| !query.excludes(name));
     if let Some(name) = alarm {
         return Err(format!("ALARM {name}"));
     }
@@ -42,8 +52,14 @@ pub(super) async fn health(member: &Member, query: Query<'_>) -> Result<(), Stri
             return Err("RAFT NO LEADER".to_owned());
         }
     }
-    let level = if is_serializable { LOCAL } else { ReadLevel::Linearizable };
-    check_read(member, level).await.map_err(|reason| format!("RANGE ERROR:{reason}"))
+    let level = if is_serializable {
+        LOCAL
+    } else {
+        ReadLevel::Linearizable
+    };
+    check_read(member, level)
+        .await
+        .map_err(|reason| format!("RANGE ERROR:{reason}"))
 }
 
 /// A named check of `/livez` or `/readyz`.
@@ -59,17 +75,30 @@ impl Check {
     /// Returns the checks that `path` selects, or `None` if `path` is neither `/livez` nor `/readyz` nor 1 of their checks.
     pub(super) fn select(path: &str, query: Query<'_>) -> Option<Vec<Self>> {
         let path = path.strip_prefix('/')?;
-        let (probe, name) = path.split_once('/').map_or((path, None), |(probe, name)| (probe, Some(name)));
+        let (probe, name) = path
+            .split_once('/')
+            .map_or((path, None), |(probe, name)| (probe, Some(name)));
         let all: &[Self] = match probe {
             "livez" => &[Self::SerializableRead],
-            "readyz" => {
-                &[Self::DataCorruption, Self::SerializableRead, Self::LinearizableRead, Self::NonLearner]
-            }
+            "readyz" => &[
+                Self::DataCorruption,
+                Self::SerializableRead,
+                Self::LinearizableRead,
+                Self::NonLearner,
+            ],
             _ => return None,
         };
         match name {
-            Some(name) => all.iter().find(|check| check.name() == name).map(|check| vec![*check]),
-            None => Some(all.iter().copied().filter(|check| !query.excludes(check.name())).collect()),
+            Some(name) => all
+                .iter()
+                .find(|check| check.name() == name)
+                .map(|check| vec![*check]),
+            None => Some(
+                all.iter()
+                    .copied()
+                    .filter(|check| !query.excludes(check.name()))
+                    .collect(),
+            ),
         }
     }
 
@@ -85,7 +114,13 @@ impl Check {
     async fn run(self, member: &Member) -> Result<(), String> {
         match self {
             Self::DataCorruption => {
-                if member.feeds().limits().alarms.iter().any(|alarm| alarm.kind == Alarm::CORRUPT) {
+                if member
+                    .feeds()
+                    .limits()
+                    .alarms
+                    .iter()
+                    .any(|alarm| alarm.kind == Alarm::CORRUPT)
+                {
                     return Err("alarm activated: CORRUPT".to_owned());
                 }
                 check_no_error(member, ProblemKind::DataDamaged).await
@@ -95,14 +130,22 @@ impl Check {
             Self::NonLearner => {
                 let status = member.status().borrow();
                 let is_voter = status.membership.is_voter(status.node);
-                if is_voter { Ok(()) } else { Err("not supported for learner".to_owned()) }
+                if is_voter {
+                    Ok(())
+                } else {
+                    Err("not supported for learner".to_owned())
+                }
             }
         }
     }
 }
 
 /// Runs `checks`, and returns the text of the response, as an error if a check has failed.
-pub(super) async fn run(member: &Member, checks: Vec<Check>, query: Query<'_>) -> Result<String, String> {
+pub(super) async fn run(
+    member: &Member,
+    checks: Vec<Check>,
+    query: Query<'_>,
+) -> Result<String, String> {
     let (mut lines, mut has_failed) = (String::new(), false);
     for check in checks {
         let result = check.run(member).await;
@@ -120,12 +163,22 @@ pub(super) async fn run(member: &Member, checks: Vec<Check>, query: Query<'_>) -
 }
 
 async fn check_read(member: &Member, level: ReadLevel) -> Result<(), String> {
-    member.read(level, |_| ()).await.map_err(|status| status.message().to_owned())
+    member
+        .read(level, |_| ())
+        .await
+        .map_err(|status| status.message().to_owned())
 }
 
 /// Fails if this member has a problem of this `kind` with the severity of an error.
 async fn check_no_error(member: &Member, kind: ProblemKind) -> Result<(), String> {
-    let problems = member.node().health_report().await.map(|report| report.problems).unwrap_or_default();
-    let error = problems.iter().find(|problem| problem.kind == kind && problem.severity == Severity::Error);
+    let problems = member
+        .node()
+        .health_report()
+        .await
+        .map(|report| report.problems)
+        .unwrap_or_default();
+    let error = problems
+        .iter()
+        .find(|problem| problem.kind == kind && problem.severity == Severity::Error);
     error.map_or(Ok(()), |problem| Err(problem.to_string()))
 }

@@ -38,7 +38,11 @@ impl From<PortServices> for Protocols {
 
 impl Protocols {
     pub(super) const fn services(self) -> PortServices {
-        if matches!(self, Self::Metrics) { PortServices::Metrics } else { PortServices::Everything }
+        if matches!(self, Self::Metrics) {
+            PortServices::Metrics
+        } else {
+            PortServices::Everything
+        }
     }
 
     /// Returns the response to a request that belongs on another port, or `None` if this port serves the request.
@@ -58,14 +62,23 @@ impl Protocols {
 }
 
 pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
-    request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
+    request
+        .headers()
+        .get(CONTENT_TYPE)
+        .is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// Returns true if the request asks only about the process, so that a member can respond while it starts.
 pub(super) fn is_about_process<B>(request: &Request<B>) -> bool {
     match request.uri().path() {
-        "/metrics" | "/version" | "/etcdserverpb.Maintenance/Status" | "/grpc.health.v1.Health/Check" => true,
-        "/health" => request.uri().query().is_some_and(|query| query.contains("serializable=true")),
+        "/metrics"
+        | "/version"
+        | "/etcdserverpb.Maintenance/Status"
+        | "/grpc.health.v1.Health/Check" => true,
+        "/health" => request
+            .uri()
+            .query()
+            .is_some_and(|query| query.contains("serializable=true")),
         path => path.starts_with("/livez"),
     }
 }
@@ -77,7 +90,12 @@ pub(super) fn unavailable<B>(request: &Request<B>) -> Option<Response<Body>> {
         return Some(status.into_http());
     }
     let is_probe = path.starts_with("/health") || path.starts_with("/readyz");
-    (!is_probe).then(|| text(StatusCode::SERVICE_UNAVAILABLE, &format!("{}\n", status.message())))
+    (!is_probe).then(|| {
+        text(
+            StatusCode::SERVICE_UNAVAILABLE,
+            &format!("{}\n", status.message()),
+        )
+    })
 }
 
 fn text(status: StatusCode, text: &str) -> Response<Body> {

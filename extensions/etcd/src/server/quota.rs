@@ -17,9 +17,9 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) async fn publish_quota(member: Member) {
     let (feeds, quota_bytes) = (member.feeds().clone(), member.own_quota_bytes());
     log_quota(quota_bytes);
-    let _check = member
-        .node()
-        .add_health_check(move |findings| findings.conditions.extend(condition(&feeds, quota_bytes)));
+    let _check = member.node().add_health_check(move |findings| {
+        findings.conditions.extend(condition(&feeds, quota_bytes))
+    });
     while member.status().borrow().stopped.is_none() {
         if let Some(command) = correction(&member) {
             // After a failure, the next iteration retries.
@@ -40,7 +40,10 @@ fn correction(member: &Member) -> Option<Command> {
         return Some(Command::SetQuota(status.node, own));
     }
     // A follower may not know a new member yet. If a quota is removed by mistake, its member publishes it again.
-    let former = limits.quotas.members().find(|other| !status.membership.contains(*other));
+    let former = limits
+        .quotas
+        .members()
+        .find(|other| !status.membership.contains(*other));
     former
         .filter(|_| status.leader.is_none_or(|leader| leader == status.node))
         .map(|former| Command::SetQuota(former, None))

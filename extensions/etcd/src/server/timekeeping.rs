@@ -11,7 +11,10 @@ use crate::state::{self, State};
 pub(crate) async fn advance_lease_time(member: Member) {
     let (node, mut ticker, start) = (member.node(), Ticker::default(), Instant::now());
     while member.status().borrow().stopped.is_none() {
-        let clock = member.read(LOCAL, |state| state.store.lease_clock()).await.unwrap_or_default();
+        let clock = member
+            .read(LOCAL, |state| state.store.lease_clock())
+            .await
+            .unwrap_or_default();
         let Some(elapsed) = ticker.look(clock, start.elapsed(), leads(&member)) else {
             sleep(Ticker::EVERY).await;
             continue;
@@ -46,12 +49,20 @@ pub(crate) async fn advance_token_time(member: Member) {
     while member.status().borrow().stopped.is_none() {
         // Sleep only briefly, because this task keeps the node alive.
         sleep(Ticker::EVERY).await;
-        if let Some(extension) = member.take_token_extension().filter(|_| member.feeds().limits().is_enforced)
+        if let Some(extension) = member
+            .take_token_extension()
+            .filter(|_| member.feeds().limits().is_enforced)
         {
             // After a failure, the next use of each token retries.
-            let _ = member.node().propose(state::Command::ExtendTokens(extension)).await;
+            let _ = member
+                .node()
+                .propose(state::Command::ExtendTokens(extension))
+                .await;
         }
-        if last_tick.elapsed() >= member.token_step() && leads(&member) && member.accounts().is_enabled() {
+        if last_tick.elapsed() >= member.token_step()
+            && leads(&member)
+            && member.accounts().is_enabled()
+        {
             last_tick = Instant::now();
             let _ = member.propose(Command::Tick).await;
         }
@@ -60,5 +71,8 @@ pub(crate) async fn advance_token_time(member: Member) {
 
 /// Returns true if this member is the leader, or if no leader is known, as with a leaderless engine.
 fn leads(member: &Member) -> bool {
-    member.node().known_leader().is_none_or(|leader| leader == member.node().id())
+    member
+        .node()
+        .known_leader()
+        .is_none_or(|leader| leader == member.node().id())
 }

@@ -9,7 +9,9 @@ use std::sync::{Arc, Mutex};
 
 use consensus_api::health::Findings;
 use consensus_api::internal::lock;
-use credentials::tls::{Certificate, CertificateAudit, CertificateUsage, Source, common_name, read};
+use credentials::tls::{
+    Certificate, CertificateAudit, CertificateUsage, Source, common_name, read,
+};
 use credentials::{ByteStream, RefusalLog, ReloadFailures};
 use quorate::transport::TransportError;
 use tokio_rustls::TlsAcceptor;
@@ -61,7 +63,10 @@ impl Tls {
         key: impl Into<PathBuf>,
         authority: Option<PathBuf>,
     ) -> Result<Self, TransportError> {
-        Self::new(TlsConfig { authority, ..TlsConfig::new(certificate, key) })
+        Self::new(TlsConfig {
+            authority,
+            ..TlsConfig::new(certificate, key)
+        })
     }
 
     /// Reads the files of `config`.
@@ -77,44 +82,76 @@ impl Tls {
             reload_failures: ReloadFailures::default(),
             refusals: RefusalLog::new("the client port"),
         };
-        Ok(Self { shared: Arc::new(shared), names_users: false, is_optional: false })
+        Ok(Self {
+            shared: Arc::new(shared),
+            names_users: false,
+            is_optional: false,
+        })
     }
 
     /// Authenticates a client without a token as the user in its certificate's common name.
     #[must_use]
     pub fn name_users(self) -> Self {
-        Self { names_users: true, ..self }
+        Self {
+            names_users: true,
+            ..self
+        }
     }
 
     /// Also admits clients without TLS, and so without a certificate.
     #[must_use]
     pub fn optional(self) -> Self {
-        Self { is_optional: true, ..self }
+        Self {
+            is_optional: true,
+            ..self
+        }
     }
 
     /// Reloads the files, and runs the TLS handshake. Returns the connection and, if [`name_users`](Self::name_users) is on, the user in
     /// the client certificate. Logs a failed handshake and returns `None`.
-    pub(crate) async fn accept(&self, mut stream: ByteStream) -> Option<(ByteStream, Option<String>)> {
+    pub(crate) async fn accept(
+        &self,
+        mut stream: ByteStream,
+    ) -> Option<(ByteStream, Option<String>)> {
         if self.is_optional && stream.peek().await.ok()?? != HANDSHAKE {
             return Some((stream, None));
         }
         self.reload();
-        let (from, config) = (stream.remote_addr(), Arc::clone(&lock(&self.shared.loaded).config));
+        let (from, config) = (
+            stream.remote_addr(),
+            Arc::clone(&lock(&self.shared.loaded).config),
+        );
         let accepted = TlsAcceptor::from(config).accept(stream).await;
-        let stream =
-            accepted.inspect_err(|error| verifier::record(&self.shared.refusals, from, error)).ok()?;
-        let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        let user = certificate.filter(|_| self.names_users).and_then(common_name);
+        let stream = accepted
+            .inspect_err(|error| verifier::record(&self.shared.refusals, from, error))
+            .ok()?;
+        let certificate = stream
+            .get_ref()
+            .1
+            .peer_certificates()
+            .and_then(<[_]>::first);
+        let user = certificate
+            .filter(|_| self.names_users)
+            .and_then(common_name);
         Some((ByteStream::new(stream), user))
     }
 
     /// Reads the files again. Files that are being replaced may not match briefly. The previous configuration then stays in use.
     pub(crate) fn reload(&self) {
-        let Shared { config, loaded, reload_failures, .. } = &*self.shared;
+        let Shared {
+            config,
+            loaded,
+            reload_failures,
+            ..
+        } = &*self.shared;
         // If the authority has signed the certificate in use, then clients probably trust only that authority.
         let requires_issuer = lock(loaded).is_signed_by_authority;
-        let next = Loaded::read(config, requires_issuer).and_then(|next| next.audit.check().map(|()| next));
-        reload_failures.record("the certificates for clients", next.map(|next| *lock(loaded) = next));
+        let next = Loaded::read(config, requires_issuer)
+            .and_then(|next| next.audit.check().map(|()| next));
+        reload_failures.record(
+            "the certificates for clients",
+            next.map(|next| *lock(loaded) = next),
+        );
     }
 
     /// Adds the certificates in use, and a failed reload, to a health check.
@@ -137,7 +174,12 @@ impl Loaded {
             audit.add_authorities(content, &authority);
             let mut with_issuer = audit.clone();
             if !verifier.is_authority(&certificate.leaf()) {
-                with_issuer.require_issuer(&certificate, CertificateUsage::Server, content, &authority);
+                with_issuer.require_issuer(
+                    &certificate,
+                    CertificateUsage::Server,
+                    content,
+                    &authority,
+                );
             }
             is_signed_by_authority = with_issuer.check().is_ok();
             if requires_issuer {
@@ -148,13 +190,21 @@ impl Loaded {
         let tls13 = certificate.server(verifier.clone(), PROTOCOLS[0])?;
         let mut server = ServerConfig::builder_with_provider(config.provider())
             .with_protocol_versions(&config.versions())
-            .map_err(|error| TransportError(format!("no version of TLS is usable: {error}; allow TLS 1.3")))?
+            .map_err(|error| {
+                TransportError(format!(
+                    "no version of TLS is usable: {error}; allow TLS 1.3"
+                ))
+            })?
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(Arc::clone(&tls13.cert_resolver));
         server.session_storage = Arc::clone(&tls13.session_storage);
         server.send_tls13_tickets = tls13.send_tls13_tickets;
         server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-        Ok(Self { config: Arc::new(server), audit, is_signed_by_authority })
+        Ok(Self {
+            config: Arc::new(server),
+            audit,
+            is_signed_by_authority,
+        })
     }
 }
 
@@ -165,8 +215,14 @@ fn read_certificate(
     audit: &mut CertificateAudit,
 ) -> Result<Certificate, TransportError> {
     let certificate = Certificate::parse(&read(file)?, &read(key)?, "the member's")?;
-    if ParsedCertificate::try_from(&certificate.leaf()).is_err_and(|error| verifier::is_version_1(&error)) {
-        return Err(TransportError(format!("{} {}", file.display(), verifier::VERSION_1)));
+    if ParsedCertificate::try_from(&certificate.leaf())
+        .is_err_and(|error| verifier::is_version_1(&error))
+    {
+        return Err(TransportError(format!(
+            "{} {}",
+            file.display(),
+            verifier::VERSION_1
+        )));
     }
     audit.add_certificate(&certificate, &Source::from(file));
     Ok(certificate)

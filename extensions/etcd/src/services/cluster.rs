@@ -11,9 +11,9 @@ use crate::member::{LOCAL, Member};
 use crate::state::{Announcement, Command};
 use crate::wire::cluster_server::Cluster;
 use crate::wire::{
-    self, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, MemberPromoteRequest,
-    MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
-    MemberUpdateResponse, ResponseHeader,
+    self, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
+    MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse,
+    MemberUpdateRequest, MemberUpdateResponse, ResponseHeader,
 };
 
 const INVALID_URLS: &str = "etcdserver: given member URLs are invalid";
@@ -26,19 +26,33 @@ impl Cluster for Member {
         request: Request<MemberAddRequest>,
     ) -> Result<Response<MemberAddResponse>, Status> {
         self.require_root(ReadLevel::Linearizable).await?;
-        let MemberAddRequest { peer_urls, is_learner } = request.into_inner();
+        let MemberAddRequest {
+            peer_urls,
+            is_learner,
+        } = request.into_inner();
         let address = peer_urls.first().and_then(|url| peer_address(url));
         let address = address.ok_or_else(|| Status::invalid_argument(INVALID_URLS))?;
         let id = self.new_member_id(&peer_urls)?;
         let members = self.members().await?;
-        if members.iter().any(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url))) {
-            return Err(Status::failed_precondition("etcdserver: Peer URLs already exists"));
+        if members
+            .iter()
+            .any(|member| member.peer_urls.iter().any(|url| peer_urls.contains(url)))
+        {
+            return Err(Status::failed_precondition(
+                "etcdserver: Peer URLs already exists",
+            ));
         }
         if members.iter().any(|member| member.id == id.0) {
-            return Err(Status::failed_precondition("etcdserver: member ID already exist"));
+            return Err(Status::failed_precondition(
+                "etcdserver: member ID already exist",
+            ));
         }
         // Announce first: a learner that is not recorded as awaiting its vote would never be promoted.
-        let announcement = Announcement { peer_urls, awaits_vote: !is_learner, ..Announcement::default() };
+        let announcement = Announcement {
+            peer_urls,
+            awaits_vote: !is_learner,
+            ..Announcement::default()
+        };
         self.announce(id, Some(announcement)).await?;
         if let Err(error) = self.node().add_learner(id, address).await {
             if !error.may_have_happened() {
@@ -48,7 +62,11 @@ impl Cluster for Member {
         }
         let members = self.members().await?;
         let member = members.iter().find(|member| member.id == id.0).cloned();
-        Ok(Response::new(MemberAddResponse { header: self.header_of_members(), member, members }))
+        Ok(Response::new(MemberAddResponse {
+            header: self.header_of_members(),
+            member,
+            members,
+        }))
     }
 
     async fn member_remove(
@@ -60,11 +78,17 @@ impl Cluster for Member {
         let members = if id == self.node().id() {
             self.remove_self().await?
         } else {
-            self.node().remove(id).await.map_err(|error| from_admin_error(&error))?;
+            self.node()
+                .remove(id)
+                .await
+                .map_err(|error| from_admin_error(&error))?;
             self.announce(id, None).await?;
             self.members().await?
         };
-        Ok(Response::new(MemberRemoveResponse { header: self.header_of_members(), members }))
+        Ok(Response::new(MemberRemoveResponse {
+            header: self.header_of_members(),
+            members,
+        }))
     }
 
     /// Changes a member's peer URLs. The member keeps its ID, even if it restarts with other URLs.
@@ -77,11 +101,26 @@ impl Cluster for Member {
         let address = peer_urls.first().and_then(|url| peer_address(url));
         let address = address.ok_or_else(|| Status::invalid_argument(INVALID_URLS))?;
         let id = self.existing_member(id).await?;
-        self.node().set_address(id, address).await.map_err(|error| from_admin_error(&error))?;
-        let announcement = self.read(LOCAL, move |state| state.members.get(&id).cloned()).await?;
-        self.announce(id, Some(Announcement { peer_urls, ..announcement.unwrap_or_default() })).await?;
+        self.node()
+            .set_address(id, address)
+            .await
+            .map_err(|error| from_admin_error(&error))?;
+        let announcement = self
+            .read(LOCAL, move |state| state.members.get(&id).cloned())
+            .await?;
+        self.announce(
+            id,
+            Some(Announcement {
+                peer_urls,
+                ..announcement.unwrap_or_default()
+            }),
+        )
+        .await?;
         let members = self.members().await?;
-        Ok(Response::new(MemberUpdateResponse { header: self.header_of_members(), members }))
+        Ok(Response::new(MemberUpdateResponse {
+            header: self.header_of_members(),
+            members,
+        }))
     }
 
     async fn member_list(
@@ -95,7 +134,10 @@ impl Cluster for Member {
             let membership = self.status().borrow().membership.clone();
             self.describe_members(&membership).await?
         };
-        Ok(Response::new(MemberListResponse { header: self.header_of_members(), members }))
+        Ok(Response::new(MemberListResponse {
+            header: self.header_of_members(),
+            members,
+        }))
     }
 
     async fn member_promote(
@@ -105,7 +147,9 @@ impl Cluster for Member {
         self.require_root(ReadLevel::Linearizable).await?;
         let id = self.existing_member(request.into_inner().id).await?;
         if self.status().borrow().membership.is_voter(id) {
-            return Err(Status::failed_precondition("etcdserver: can only promote a learner member"));
+            return Err(Status::failed_precondition(
+                "etcdserver: can only promote a learner member",
+            ));
         }
         self.node().promote(id).await.map_err(|error| match error {
             Error::Refused { .. } => Status::failed_precondition(
@@ -114,7 +158,10 @@ impl Cluster for Member {
             other => from_node_error(&other),
         })?;
         let members = self.members().await?;
-        Ok(Response::new(MemberPromoteResponse { header: self.header_of_members(), members }))
+        Ok(Response::new(MemberPromoteResponse {
+            header: self.header_of_members(),
+            members,
+        }))
     }
 }
 
@@ -124,8 +171,13 @@ pub(crate) fn peer_address(url: &str) -> Option<String> {
     if matches!(scheme, "unix" | "unixs") && !address.is_empty() {
         return Some(format!("unix://{address}"));
     }
-    let is_known = ["http", "https"].iter().any(|known| scheme.eq_ignore_ascii_case(known));
-    Address::to_dial(address).ok().filter(|_| is_known).map(|address| address.to_string())
+    let is_known = ["http", "https"]
+        .iter()
+        .any(|known| scheme.eq_ignore_ascii_case(known));
+    Address::to_dial(address)
+        .ok()
+        .filter(|_| is_known)
+        .map(|address| address.to_string())
 }
 
 impl Member {
@@ -135,14 +187,20 @@ impl Member {
     }
 
     /// Replicates a member's name and URLs. `None` deletes them.
-    async fn announce(&self, member: NodeId, announcement: Option<Announcement>) -> Result<Done, Status> {
+    async fn announce(
+        &self,
+        member: NodeId,
+        announcement: Option<Announcement>,
+    ) -> Result<Done, Status> {
         self.execute(Command::Announce(member, announcement)).await
     }
 
     /// Removes this member, and returns the remaining members. A removed member can neither read nor propose, so it does both first.
     async fn remove_self(&self) -> Result<Vec<wire::Member>, Status> {
         let (id, mut members) = (self.node().id(), self.members().await?);
-        let announcement = self.read(LOCAL, move |state| state.members.get(&id).cloned()).await?;
+        let announcement = self
+            .read(LOCAL, move |state| state.members.get(&id).cloned())
+            .await?;
         self.announce(id, None).await?;
         if let Err(error) = self.node().remove(id).await {
             // If this fails too, the member announces itself at its next start.
@@ -155,26 +213,48 @@ impl Member {
 
     /// Returns `id` as a `NodeId`, or etcd's error if there is no such member.
     async fn existing_member(&self, id: u64) -> Result<NodeId, Status> {
-        let members = self.node().members().await.map_err(|error| from_node_error(&error))?;
+        let members = self
+            .node()
+            .members()
+            .await
+            .map_err(|error| from_node_error(&error))?;
         let id = Some(NodeId(id)).filter(|id| members.contains(*id));
         id.ok_or_else(|| Status::not_found("etcdserver: member not found"))
     }
 
     /// Returns the members according to the leader.
     pub(crate) async fn members(&self) -> Result<Vec<wire::Member>, Status> {
-        let members = self.node().members().await.map_err(|error| from_node_error(&error))?;
+        let members = self
+            .node()
+            .members()
+            .await
+            .map_err(|error| from_node_error(&error))?;
         self.describe_members(&members).await
     }
 
     async fn describe_members(&self, membership: &Membership) -> Result<Vec<wire::Member>, Status> {
         let mut announcements = self.read(LOCAL, |state| state.members.clone()).await?;
         let describe = |id: NodeId| {
-            let Announcement { name, mut peer_urls, client_urls, .. } =
-                announcements.remove(&id).unwrap_or_default();
+            let Announcement {
+                name,
+                mut peer_urls,
+                client_urls,
+                ..
+            } = announcements.remove(&id).unwrap_or_default();
             if peer_urls.is_empty() {
-                peer_urls.extend(membership.address(id).map(|address| format!("http://{address}")));
+                peer_urls.extend(
+                    membership
+                        .address(id)
+                        .map(|address| format!("http://{address}")),
+                );
             }
-            wire::Member { id: id.0, name, peer_urls, client_urls, is_learner: !membership.is_voter(id) }
+            wire::Member {
+                id: id.0,
+                name,
+                peer_urls,
+                client_urls,
+                is_learner: !membership.is_voter(id),
+            }
         };
         Ok(membership.members().map(describe).collect())
     }
@@ -182,10 +262,13 @@ impl Member {
     /// Publishes this member's name and URLs, unless the replicated state has them already. Succeeds only if the cluster is available.
     pub(crate) async fn announce_self(&self, mut announcement: Announcement) -> Result<(), Status> {
         let id = self.node().id();
-        let known = self.read(ReadLevel::Linearizable, move |state| state.members.get(&id).cloned());
+        let known = self.read(ReadLevel::Linearizable, move |state| {
+            state.members.get(&id).cloned()
+        });
         let known = known.await?;
         announcement.awaits_vote = known.as_ref().is_some_and(|known| known.awaits_vote);
-        self.update_address_if_alone(&announcement.peer_urls).await?;
+        self.update_address_if_alone(&announcement.peer_urls)
+            .await?;
         if known.as_ref() != Some(&announcement) {
             self.announce(id, Some(announcement)).await?;
         }
@@ -196,8 +279,13 @@ impl Member {
     /// address.
     async fn update_address_if_alone(&self, peer_urls: &[String]) -> Result<(), Status> {
         let (id, membership) = (self.node().id(), self.status().borrow().membership.clone());
-        let Some(address) = peer_urls.first().and_then(|url| peer_address(url)) else { return Ok(()) };
-        if !membership.members().eq([id]) || membership.address(id).is_none_or(|recorded| recorded == address)
+        let Some(address) = peer_urls.first().and_then(|url| peer_address(url)) else {
+            return Ok(());
+        };
+        if !membership.members().eq([id])
+            || membership
+                .address(id)
+                .is_none_or(|recorded| recorded == address)
         {
             return Ok(());
         }
@@ -215,16 +303,25 @@ impl Member {
         if learners.is_empty() || status.leader != Some(status.node) {
             return;
         }
-        let Ok(announcements) = self.read(LOCAL, |state| state.members.clone()).await else { return };
+        let Ok(announcements) = self.read(LOCAL, |state| state.members.clone()).await else {
+            return;
+        };
         let awaits_promotion = |id: &NodeId| {
-            announcements
-                .get(id)
-                .is_some_and(|announcement| announcement.awaits_vote && !announcement.name.is_empty())
+            announcements.get(id).is_some_and(|announcement| {
+                announcement.awaits_vote && !announcement.name.is_empty()
+            })
         };
         let is_connected = |id: &NodeId| {
-            status.connections.iter().any(|peer| peer.peer == *id && peer.reach == ConnectionState::Open)
+            status
+                .connections
+                .iter()
+                .any(|peer| peer.peer == *id && peer.reach == ConnectionState::Open)
         };
-        for id in learners.iter().copied().filter(|id| awaits_promotion(id) && is_connected(id)) {
+        for id in learners
+            .iter()
+            .copied()
+            .filter(|id| awaits_promotion(id) && is_connected(id))
+        {
             if let Err(error) = self.node().promote(id).await {
                 tracing::warn!("member {:x} could not be promoted yet: {error}", id.0);
             }

@@ -15,7 +15,9 @@ fn serving_status(request: Request<HealthCheckRequest>) -> Result<HealthCheckRes
     if !request.into_inner().service.is_empty() {
         return Err(Status::not_found("unknown service"));
     }
-    Ok(HealthCheckResponse { status: ServingStatus::Serving.into() })
+    Ok(HealthCheckResponse {
+        status: ServingStatus::Serving.into(),
+    })
 }
 
 #[async_trait]

@@ -14,9 +14,9 @@ use crate::member::Member;
 use crate::state::State;
 use crate::wire::lease_server::Lease;
 use crate::wire::{
-    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
-    LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
+    LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 
 /// Maximum number of renewals in flight per stream. Clients send the renewals of all their leases together.
@@ -32,7 +32,11 @@ impl Lease for Member {
         let lease = Some(LeaseId(request.id)).filter(|lease| lease.0 != 0);
         let ttl_seconds = request.ttl.try_into().unwrap_or_default();
         match self.propose(Command::Grant { lease, ttl_seconds }).await? {
-            Done::Granted { revision, lease, ttl_seconds } => Ok(Response::new(LeaseGrantResponse {
+            Done::Granted {
+                revision,
+                lease,
+                ttl_seconds,
+            } => Ok(Response::new(LeaseGrantResponse {
                 header: self.header(revision),
                 id: lease.0,
                 ttl: to_i64(ttl_seconds),
@@ -46,15 +50,19 @@ impl Lease for Member {
         &self,
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
-        match self.propose(Command::Revoke(LeaseId(request.into_inner().id))).await? {
-            Done::Revision(revision) => {
-                Ok(Response::new(LeaseRevokeResponse { header: self.header(revision) }))
-            }
+        match self
+            .propose(Command::Revoke(LeaseId(request.into_inner().id)))
+            .await?
+        {
+            Done::Revision(revision) => Ok(Response::new(LeaseRevokeResponse {
+                header: self.header(revision),
+            })),
             other => Err(unexpected_result(&other)),
         }
     }
 
-    type LeaseKeepAliveStream = Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
+    type LeaseKeepAliveStream =
+        Pin<Box<dyn Stream<Item = Result<LeaseKeepAliveResponse, Status>> + Send>>;
 
     async fn lease_keep_alive(
         &self,
@@ -65,7 +73,9 @@ impl Lease for Member {
             let member = member.clone();
             async move { member.renew(request?.id).await }
         });
-        Ok(Response::new(Box::pin(responses.buffered(RENEWALS_IN_FLIGHT_MAX))))
+        Ok(Response::new(Box::pin(
+            responses.buffered(RENEWALS_IN_FLIGHT_MAX),
+        )))
     }
 
     async fn lease_time_to_live(
@@ -79,12 +89,22 @@ impl Lease for Member {
             state.accounts.check_leases(&caller, listed, &state.store)?;
             Ok::<_, AccountRefusal>(state.store.clone())
         };
-        let store = self.read(ReadLevel::Linearizable, read).await?.map_err(from_account_refusal)?;
+        let store = self
+            .read(ReadLevel::Linearizable, read)
+            .await?
+            .map_err(from_account_refusal)?;
         let header = self.header(store.contents().revision());
         // The lease clock misses the time of elections, and the timer may not have seen the last renewal yet.
-        let measured_seconds = self.lease_seconds_left(&store, LeaseId(id)).unwrap_or(u64::MAX);
+        let measured_seconds = self
+            .lease_seconds_left(&store, LeaseId(id))
+            .unwrap_or(u64::MAX);
         Ok(Response::new(match store.lease(LeaseId(id)) {
-            None => LeaseTimeToLiveResponse { header, id, ttl: -1, ..LeaseTimeToLiveResponse::default() },
+            None => LeaseTimeToLiveResponse {
+                header,
+                id,
+                ttl: -1,
+                ..LeaseTimeToLiveResponse::default()
+            },
             Some(lease) => LeaseTimeToLiveResponse {
                 header,
                 id,
@@ -101,13 +121,23 @@ impl Lease for Member {
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let caller = self.caller().clone();
         let list = move |state: &State| {
-            state.accounts.check_leases(&caller, state.store.leases(), &state.store)?;
-            let leases = state.store.leases().map(|lease| LeaseStatus { id: lease.0 });
+            state
+                .accounts
+                .check_leases(&caller, state.store.leases(), &state.store)?;
+            let leases = state
+                .store
+                .leases()
+                .map(|lease| LeaseStatus { id: lease.0 });
             Ok::<_, AccountRefusal>((leases.collect(), state.store.contents().revision()))
         };
-        let (leases, revision) =
-            self.read(ReadLevel::Linearizable, list).await?.map_err(from_account_refusal)?;
-        Ok(Response::new(LeaseLeasesResponse { header: self.header(revision), leases }))
+        let (leases, revision) = self
+            .read(ReadLevel::Linearizable, list)
+            .await?
+            .map_err(from_account_refusal)?;
+        Ok(Response::new(LeaseLeasesResponse {
+            header: self.header(revision),
+            leases,
+        }))
     }
 }
 
@@ -115,9 +145,16 @@ impl Member {
     /// Renews a lease. An expired lease is not an error: the response has a TTL of 0, and the stream stays open.
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         match self.propose(Command::Renew(vec![LeaseId(id)])).await? {
-            Done::Renewed { revision, ttls_seconds } => {
+            Done::Renewed {
+                revision,
+                ttls_seconds,
+            } => {
                 let ttl = ttls_seconds.first().map_or(0, |ttl| to_i64(*ttl));
-                Ok(LeaseKeepAliveResponse { header: self.header(revision), id, ttl })
+                Ok(LeaseKeepAliveResponse {
+                    header: self.header(revision),
+                    id,
+                    ttl,
+                })
             }
             other => Err(unexpected_result(&other)),
         }

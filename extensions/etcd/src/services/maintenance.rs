@@ -18,8 +18,8 @@ use crate::wire::alarm_request::AlarmAction;
 use crate::wire::maintenance_server::Maintenance;
 use crate::wire::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentRequest, DefragmentResponse,
-    HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest, MoveLeaderResponse,
-    SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
+    HashKvRequest, HashKvResponse, HashRequest, HashResponse, MoveLeaderRequest,
+    MoveLeaderResponse, SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 
 /// Maximum number of alarms: both kinds for each of 1024 members.
@@ -28,7 +28,10 @@ const ALARMS_MAX: usize = 2048;
 #[async_trait]
 impl Maintenance for Member {
     /// Lists, raises or disarms alarms. The state raises NOSPACE by itself. Only clients raise CORRUPT, because a divergent member stops.
-    async fn alarm(&self, request: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
+    async fn alarm(
+        &self,
+        request: Request<AlarmRequest>,
+    ) -> Result<Response<AlarmResponse>, Status> {
         let request = request.into_inner();
         let (action, kind) = (request.action(), request.alarm());
         if action == AlarmAction::Get {
@@ -36,8 +39,13 @@ impl Maintenance for Member {
         } else {
             self.require_root(LOCAL).await?;
         }
-        let requested = Alarm { member: request.member_id, kind: kind.into() };
-        let mut alarms = self.read(ReadLevel::Linearizable, State::active_alarms).await?;
+        let requested = Alarm {
+            member: request.member_id,
+            kind: kind.into(),
+        };
+        let mut alarms = self
+            .read(ReadLevel::Linearizable, State::active_alarms)
+            .await?;
         match action {
             AlarmAction::Get => {
                 alarms.retain(|alarm| kind == AlarmType::None || alarm.kind == requested.kind);
@@ -53,24 +61,46 @@ impl Maintenance for Member {
             }
             _ => alarms.clear(),
         }
-        let alarms = alarms.iter().map(|alarm| AlarmMember { member_id: alarm.member, alarm: alarm.kind });
-        Ok(Response::new(AlarmResponse { header: self.header_now(), alarms: alarms.collect() }))
+        let alarms = alarms.iter().map(|alarm| AlarmMember {
+            member_id: alarm.member,
+            alarm: alarm.kind,
+        });
+        Ok(Response::new(AlarmResponse {
+            header: self.header_now(),
+            alarms: alarms.collect(),
+        }))
     }
 
     /// Returns this member's status. Works without a leader.
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
         self.require_authenticated()?;
-        let read =
-            |state: &State| (state.store.contents().revision(), state.size_bytes(), state.active_alarms());
+        let read = |state: &State| {
+            (
+                state.store.contents().revision(),
+                state.size_bytes(),
+                state.active_alarms(),
+            )
+        };
         let (revision, size_bytes, alarms) = self.read(LOCAL, read).await?;
         let status = self.status().borrow().clone();
-        let mut errors =
-            if has_leader(&status) { Vec::new() } else { vec!["etcdserver: no leader".to_owned()] };
+        let mut errors = if has_leader(&status) {
+            Vec::new()
+        } else {
+            vec!["etcdserver: no leader".to_owned()]
+        };
         // etcd lists its alarms in protobuf's text format.
-        errors
-            .extend(alarms.iter().map(|alarm| format!("memberID:{} alarm:{} ", alarm.member, alarm.name())));
+        errors.extend(
+            alarms
+                .iter()
+                .map(|alarm| format!("memberID:{} alarm:{} ", alarm.member, alarm.name())),
+        );
         // Tools treat any error as an unhealthy member, so warnings are omitted.
-        let problems = self.node().health_report().await.map(|report| report.problems).unwrap_or_default();
+        let problems = self
+            .node()
+            .health_report()
+            .await
+            .map(|report| report.problems)
+            .unwrap_or_default();
         let problems = problems.iter().filter(|it| it.severity == Severity::Error);
         errors.extend(problems.map(ToString::to_string));
         Ok(Response::new(StatusResponse {
@@ -100,11 +130,19 @@ impl Maintenance for Member {
 
     async fn hash(&self, _: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         let (hash, contents) = self.hash_at(None).await?;
-        Ok(Response::new(HashResponse { header: self.header(contents.revision()), hash }))
+        Ok(Response::new(HashResponse {
+            header: self.header(contents.revision()),
+            hash,
+        }))
     }
 
-    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
-        let requested = u64::try_from(request.into_inner().revision).ok().filter(|revision| *revision > 0);
+    async fn hash_kv(
+        &self,
+        request: Request<HashKvRequest>,
+    ) -> Result<Response<HashKvResponse>, Status> {
+        let requested = u64::try_from(request.into_inner().revision)
+            .ok()
+            .filter(|revision| *revision > 0);
         let (hash, contents) = self.hash_at(requested.map(Revision)).await?;
         Ok(Response::new(HashKvResponse {
             header: self.header(contents.revision()),
@@ -116,8 +154,13 @@ impl Maintenance for Member {
 
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<SnapshotResponse, Status>> + Send>>;
 
-    async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
-        Ok(Response::new(Box::pin(stream_snapshot(self.clone()).await?)))
+    async fn snapshot(
+        &self,
+        _: Request<SnapshotRequest>,
+    ) -> Result<Response<Self::SnapshotStream>, Status> {
+        Ok(Response::new(Box::pin(
+            stream_snapshot(self.clone()).await?,
+        )))
     }
 
     async fn move_leader(
@@ -131,7 +174,9 @@ impl Maintenance for Member {
             return Err(Status::failed_precondition("etcdserver: not leader"));
         }
         if !status.membership.is_voter(target) {
-            return Err(Status::failed_precondition("etcdserver: bad leader transferee"));
+            return Err(Status::failed_precondition(
+                "etcdserver: bad leader transferee",
+            ));
         }
         if target != status.node {
             let moved = self.node().transfer_leadership(Some(target)).await;
@@ -143,13 +188,18 @@ impl Maintenance for Member {
 
 impl Member {
     /// Returns a hash of the keys at `revision`, for comparing members, and the hashed contents. The hash differs from etcd's.
-    async fn hash_at(&self, revision: Option<Revision>) -> Result<(u32, coordination::Contents), Status> {
+    async fn hash_at(
+        &self,
+        revision: Option<Revision>,
+    ) -> Result<(u32, coordination::Contents), Status> {
         self.require_root(ReadLevel::Linearizable).await?;
         let contents = self.contents(LOCAL).await?;
         let hashed = self.scan_pool().run(move || {
             let digest = contents.digest_at(revision.unwrap_or(contents.revision()));
             digest.map(|digest| (crc32c::crc32c(&digest.to_le_bytes()), contents))
         });
-        hashed.await?.map_err(|refusal| from_store_refusal(&refusal))
+        hashed
+            .await?
+            .map_err(|refusal| from_store_refusal(&refusal))
     }
 }

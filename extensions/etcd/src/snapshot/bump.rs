@@ -19,10 +19,16 @@ impl State {
         let contents = self.store.contents();
         let revision = Revision(contents.revision().0.saturating_add(amount));
         if revision.0 > REVISION_MAX {
-            return Err(Failure(format!("the revision would exceed {REVISION_MAX}; give a smaller number")));
+            return Err(Failure(format!(
+                "the revision would exceed {REVISION_MAX}; give a smaller number"
+            )));
         }
         let mut import = Import::new(revision);
-        for (id, lease) in self.store.leases().filter_map(|id| Some((id, self.store.lease(id)?))) {
+        for (id, lease) in self
+            .store
+            .leases()
+            .filter_map(|id| Some((id, self.store.lease(id)?)))
+        {
             import.lease(id, lease.ttl_seconds);
         }
         for event in contents.export() {

@@ -27,31 +27,58 @@ pub(super) struct Database {
 impl Database {
     pub(super) fn new(store: &Store, accounts: &Accounts, cluster: &str) -> Self {
         let (contents, account_list) = (store.contents(), accounts.account_list());
-        let compacted = RevisionKey { revision: contents.compacted(), ..RevisionKey::default() };
-        let compactions = schema::COMPACTIONS.into_iter().filter(|_| compacted.revision > Revision::ZERO);
+        let compacted = RevisionKey {
+            revision: contents.compacted(),
+            ..RevisionKey::default()
+        };
+        let compactions = schema::COMPACTIONS
+            .into_iter()
+            .filter(|_| compacted.revision > Revision::ZERO);
         let auth = vec![
             entry(schema::AUTH_ENABLED, vec![u8::from(accounts.is_enabled())]),
-            entry(schema::AUTH_REVISION, accounts.revision().to_be_bytes().to_vec()),
+            entry(
+                schema::AUTH_REVISION,
+                accounts.revision().to_be_bytes().to_vec(),
+            ),
         ];
         let mut small_buckets = vec![
-            (schema::META, compactions.map(|key| entry(key, compacted.encode())).collect()),
+            (
+                schema::META,
+                compactions
+                    .map(|key| entry(key, compacted.encode()))
+                    .collect(),
+            ),
             (schema::LEASES, leases(store)),
             (schema::AUTH, auth),
             (schema::USERS, users(&account_list)),
             (schema::ROLES, roles(&account_list)),
-            (schema::CLUSTER, vec![entry(schema::CLUSTER_NAME, cluster.to_owned())]),
+            (
+                schema::CLUSTER,
+                vec![entry(schema::CLUSTER_NAME, cluster.to_owned())],
+            ),
         ];
         small_buckets.extend(schema::MEMBER_BUCKETS.map(|name| (name, Vec::new())));
-        let small_buckets = small_buckets.into_iter().map(|(name, entries)| (name, entries.into())).collect();
-        Self { changes: contents.export(), revision: contents.revision(), small_buckets }
+        let small_buckets = small_buckets
+            .into_iter()
+            .map(|(name, entries)| (name, entries.into()))
+            .collect();
+        Self {
+            changes: contents.export(),
+            revision: contents.revision(),
+            small_buckets,
+        }
     }
 
     pub(super) fn buckets(&self) -> Vec<Bucket> {
-        let small_buckets =
-            self.small_buckets.iter().cloned().map(|(name, entries)| {
-                Bucket::new(name, (0..entries.len()).map(move |at| entries[at].clone()))
-            });
-        small_buckets.chain([Bucket::new(schema::KEYS, keys(self.changes.clone(), self.revision))]).collect()
+        let small_buckets = self.small_buckets.iter().cloned().map(|(name, entries)| {
+            Bucket::new(name, (0..entries.len()).map(move |at| entries[at].clone()))
+        });
+        small_buckets
+            .chain([Bucket::new(
+                schema::KEYS,
+                keys(self.changes.clone(), self.revision),
+            )])
+            .collect()
     }
 }
 
@@ -62,15 +89,26 @@ fn entry(key: &[u8], value: impl Into<Bytes>) -> Entry {
 /// Returns the entries of the bucket `key`. etcd's tools take the store's revision from the last entry. If an imported store has no change
 /// at its newest revision, a tombstone with an empty key is added there.
 fn keys(mut changes: Export, newest: Revision) -> impl Iterator<Item = Entry> + Send {
-    let mut last = RevisionKey { revision: Revision::FIRST, ..RevisionKey::default() };
+    let mut last = RevisionKey {
+        revision: Revision::FIRST,
+        ..RevisionKey::default()
+    };
     iter::from_fn(move || {
         let (revision, is_delete, pair) = match changes.next() {
             Some(event) => (event.now.mod_revision, event.is_delete, record(&event)),
             None if last.revision < newest => (newest, true, KeyValue::default()),
             None => return None,
         };
-        let sub_revision = if revision == last.revision { last.sub_revision + 1 } else { 0 };
-        last = RevisionKey { revision, sub_revision, is_delete };
+        let sub_revision = if revision == last.revision {
+            last.sub_revision + 1
+        } else {
+            0
+        };
+        last = RevisionKey {
+            revision,
+            sub_revision,
+            is_delete,
+        };
         Some((last.encode(), pair.encode_to_vec().into()))
     })
 }
@@ -78,7 +116,10 @@ fn keys(mut changes: Export, newest: Revision) -> impl Iterator<Item = Entry> + 
 fn record(event: &Event) -> KeyValue {
     let (pair, key) = (&event.now, event.now.key.clone());
     if event.is_delete {
-        return KeyValue { key, ..KeyValue::default() };
+        return KeyValue {
+            key,
+            ..KeyValue::default()
+        };
     }
     KeyValue {
         key,
@@ -92,7 +133,10 @@ fn record(event: &Event) -> KeyValue {
 
 fn leases(store: &Store) -> Vec<Entry> {
     let leases = store.leases().filter_map(|id| {
-        let lease = Lease { id: id.0, ttl_seconds: to_i64(store.lease(id)?.ttl_seconds) };
+        let lease = Lease {
+            id: id.0,
+            ttl_seconds: to_i64(store.lease(id)?.ttl_seconds),
+        };
         Some(entry(&id.0.to_be_bytes(), lease.encode_to_vec()))
     });
     let mut leases: Vec<_> = leases.collect();
@@ -106,7 +150,9 @@ fn users(account_list: &AccountList) -> Vec<Entry> {
             name: name.clone(),
             password: password.clone().map(|hash| hash.0).unwrap_or_default(),
             roles: roles.iter().cloned().collect(),
-            options: Some(UserAddOptions { no_password: password.is_none() }),
+            options: Some(UserAddOptions {
+                no_password: password.is_none(),
+            }),
         };
         entry(name.as_bytes(), user.encode_to_vec())
     });
@@ -121,9 +167,16 @@ fn roles(account_list: &AccountList) -> Vec<Entry> {
                 Access::Write => Type::Write,
                 Access::ReadWrite => Type::Readwrite,
             };
-            Permission { perm_type: kind.into(), key: key.clone(), range_end: range_end.clone() }
+            Permission {
+                perm_type: kind.into(),
+                key: key.clone(),
+                range_end: range_end.clone(),
+            }
         });
-        let role = Role { name: name.clone(), permissions: permissions.collect() };
+        let role = Role {
+            name: name.clone(),
+            permissions: permissions.collect(),
+        };
         entry(name.as_bytes(), role.encode_to_vec())
     });
     roles.collect()

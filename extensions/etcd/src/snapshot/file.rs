@@ -42,17 +42,30 @@ pub fn snapshot_to_backup(file: impl Read + Seek, out: &mut dyn Write) -> io::Re
 ///
 /// # Errors
 /// As for [`snapshot_to_backup`].
-pub fn snapshot_to_backup_unverified(file: impl Read + Seek, out: &mut dyn Write) -> io::Result<Vec<String>> {
+pub fn snapshot_to_backup_unverified(
+    file: impl Read + Seek,
+    out: &mut dyn Write,
+) -> io::Result<Vec<String>> {
     convert(file, out, false)
 }
 
-fn convert(mut file: impl Read + Seek, out: &mut dyn Write, verifies: bool) -> io::Result<Vec<String>> {
+fn convert(
+    mut file: impl Read + Seek,
+    out: &mut dyn Write,
+    verifies: bool,
+) -> io::Result<Vec<String>> {
     let file_bytes = file.seek(SeekFrom::End(0))?;
     let has_hash = file_bytes % BLOCK_BYTES == HASH_BYTES;
-    let content_bytes = if has_hash { file_bytes - HASH_BYTES } else { file_bytes };
+    let content_bytes = if has_hash {
+        file_bytes - HASH_BYTES
+    } else {
+        file_bytes
+    };
     let mut magic = Vec::new();
     file.rewind()?;
-    file.by_ref().take(BACKUP_MAGIC.len() as u64).read_to_end(&mut magic)?;
+    file.by_ref()
+        .take(BACKUP_MAGIC.len() as u64)
+        .read_to_end(&mut magic)?;
     if magic == BACKUP_MAGIC {
         if !has_hash || content_bytes == 0 {
             return Err(truncated());
@@ -68,8 +81,11 @@ fn convert(mut file: impl Read + Seek, out: &mut dyn Write, verifies: bool) -> i
     if verifies && !matches {
         return Err(damaged(WRONG_HASH));
     }
-    let Imported { state, cluster, mut warnings } =
-        Imported::read(Reader::open(file, content_bytes)?, &hash)?;
+    let Imported {
+        state,
+        cluster,
+        mut warnings,
+    } = Imported::read(Reader::open(file, content_bytes)?, &hash)?;
     if !matches {
         warnings.push(format!("{WRONG_HASH}, so keys and values may be damaged"));
     }
@@ -78,14 +94,21 @@ fn convert(mut file: impl Read + Seek, out: &mut dyn Write, verifies: bool) -> i
                     etcd had only in its log";
         warnings.push(warning.to_owned());
     }
-    let cluster = cluster.as_deref().and_then(ClusterName::new).or_else(|| ClusterName::new(UNNAMED));
+    let cluster = cluster
+        .as_deref()
+        .and_then(ClusterName::new)
+        .or_else(|| ClusterName::new(UNNAMED));
     write_backup(cluster.ok_or(io::ErrorKind::InvalidInput)?, &state, out)?;
     Ok(warnings)
 }
 
 /// Returns the SHA-256 of the first `bytes` of the file, and whether it equals the hash that follows, if there is a hash.
 fn hash(file: &mut (impl Read + Seek), bytes: u64, has_hash: bool) -> io::Result<([u8; 32], bool)> {
-    let (mut hash, mut buffer, mut left) = (Sha256::new(), vec![0; bytes.min(READ_BYTES) as usize], bytes);
+    let (mut hash, mut buffer, mut left) = (
+        Sha256::new(),
+        vec![0; bytes.min(READ_BYTES) as usize],
+        bytes,
+    );
     file.rewind()?;
     while left > 0 {
         let chunk = &mut buffer[..left.min(READ_BYTES) as usize];
@@ -102,11 +125,17 @@ fn hash(file: &mut (impl Read + Seek), bytes: u64, has_hash: bool) -> io::Result
 }
 
 /// Copies the backup out of a file in the legacy format. The backup has its own checksums.
-fn copy_legacy(file: &mut (impl Read + Seek), content_bytes: u64, out: &mut dyn Write) -> io::Result<()> {
+fn copy_legacy(
+    file: &mut (impl Read + Seek),
+    content_bytes: u64,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let mut padding = [0; 2];
     file.seek(SeekFrom::Start(content_bytes - padding.len() as u64))?;
     file.read_exact(&mut padding)?;
-    let backup_bytes = content_bytes.checked_sub(u16::from_le_bytes(padding).into()).ok_or_else(truncated)?;
+    let backup_bytes = content_bytes
+        .checked_sub(u16::from_le_bytes(padding).into())
+        .ok_or_else(truncated)?;
     file.rewind()?;
     io::copy(&mut file.by_ref().take(backup_bytes), out)?;
     out.flush()

@@ -39,7 +39,11 @@ impl Imported {
             }
             Ok(())
         })?;
-        Ok(Self { state, cluster, warnings })
+        Ok(Self {
+            state,
+            cluster,
+            warnings,
+        })
     }
 }
 
@@ -78,7 +82,11 @@ fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> i
         Ok(())
     })?;
     reader.read(schema::KEYS, |at, record| {
-        let RevisionKey { revision, is_delete, .. } = revision_key(at)?;
+        let RevisionKey {
+            revision,
+            is_delete,
+            ..
+        } = revision_key(at)?;
         let pair: wire::KeyValue = decode("a key", record)?;
         newest = revision;
         let imported = match (pair.key.is_empty(), is_delete) {
@@ -90,10 +98,14 @@ fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> i
         imported.map_err(|failure| damaged(failure.0))
     })?;
     let store = import.finish(newest);
-    let (oldest, missing_leases) =
-        (store.contents().compacted(), store.leases().count().saturating_sub(leases));
+    let (oldest, missing_leases) = (
+        store.contents().compacted(),
+        store.leases().count().saturating_sub(leases),
+    );
     if oldest > compacted {
-        warnings.push(format!("its history has gaps, so it was compacted at revision {oldest}"));
+        warnings.push(format!(
+            "its history has gaps, so it was compacted at revision {oldest}"
+        ));
     }
     if missing_leases > 0 {
         warnings.push(format!(
@@ -107,10 +119,22 @@ fn put_at(revision: Revision, pair: wire::KeyValue) -> io::Result<KeyValue> {
     let numbers = [pair.create_revision, pair.mod_revision, pair.version];
     let [create, modified, version] = numbers.map(|number| u64::try_from(number).unwrap_or(0));
     if modified != revision.0 || !(1..=modified).contains(&create) || version == 0 {
-        return Err(damaged(format!("a key of revision {revision} has an invalid revision or version")));
+        return Err(damaged(format!(
+            "a key of revision {revision} has an invalid revision or version"
+        )));
     }
-    let (create_revision, lease) = (Revision(create), Some(LeaseId(pair.lease)).filter(|id| id.0 != 0));
-    Ok(KeyValue { key: pair.key, value: pair.value, create_revision, mod_revision: revision, version, lease })
+    let (create_revision, lease) = (
+        Revision(create),
+        Some(LeaseId(pair.lease)).filter(|id| id.0 != 0),
+    );
+    Ok(KeyValue {
+        key: pair.key,
+        value: pair.value,
+        create_revision,
+        mod_revision: revision,
+        version,
+        lease,
+    })
 }
 
 fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Accounts> {
@@ -122,7 +146,9 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
             (schema::AUTH_ENABLED, _) => return Err(unreadable()),
             (schema::AUTH_REVISION, _) => {
                 let number = value.try_into().ok().map(i64::from_be_bytes);
-                revision = number.and_then(|number| u64::try_from(number).ok()).ok_or_else(unreadable)?;
+                revision = number
+                    .and_then(|number| u64::try_from(number).ok())
+                    .ok_or_else(unreadable)?;
             }
             _ => {}
         }
@@ -133,11 +159,21 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
     let mut key = Sha256::new_with_prefix(b"quorate-etcd: the key of tokens").chain_update(hash);
     reader.read(schema::USERS, |_, record| {
         key.update(record);
-        let User { name, password, roles, options } = decode("a user", record)?;
-        let has_password = !password.is_empty() && !options.is_some_and(|options| options.no_password);
-        account_list
-            .users
-            .insert(name, (has_password.then_some(Hidden(password)), roles.into_iter().collect()));
+        let User {
+            name,
+            password,
+            roles,
+            options,
+        } = decode("a user", record)?;
+        let has_password =
+            !password.is_empty() && !options.is_some_and(|options| options.no_password);
+        account_list.users.insert(
+            name,
+            (
+                has_password.then_some(Hidden(password)),
+                roles.into_iter().collect(),
+            ),
+        );
         Ok(())
     })?;
     reader.read(schema::ROLES, |_, record| {
@@ -150,7 +186,9 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
                 Type::Readwrite => Access::ReadWrite,
             };
             // etcd may list a range twice, and then grants both kinds of access.
-            let listed = permitted.entry((permission.key, permission.range_end)).or_insert(access);
+            let listed = permitted
+                .entry((permission.key, permission.range_end))
+                .or_insert(access);
             if *listed != access {
                 *listed = Access::ReadWrite;
             }
@@ -159,6 +197,7 @@ fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Ac
         Ok(())
     })?;
     let key = is_enabled.then(|| Hidden(<[u8; 32]>::from(key.finalize())));
-    Accounts::from_list(account_list, revision, key)
-        .map_err(|_| damaged("authentication is enabled, but there is no user root with the role root"))
+    Accounts::from_list(account_list, revision, key).map_err(|_| {
+        damaged("authentication is enabled, but there is no user root with the role root")
+    })
 }

@@ -22,7 +22,9 @@ pub use file::{snapshot_to_backup, snapshot_to_backup_unverified};
 pub(crate) use stream::stream_snapshot;
 
 fn damaged(cause: impl Display) -> io::Error {
-    invalid_data(format!("it is damaged: {cause}; take another copy, or save a new snapshot"))
+    invalid_data(format!(
+        "it is damaged: {cause}; take another copy, or save a new snapshot"
+    ))
 }
 
 fn truncated() -> io::Error {
@@ -31,8 +33,11 @@ fn truncated() -> io::Error {
 
 /// Returns the error for a file that is no snapshot.
 fn not_a_snapshot() -> io::Error {
-    let remedy = "give a file of `etcdctl snapshot save`, or member/snap/db from the data directory of etcd";
-    invalid_data(format!("it is not a snapshot of etcd or quorate-etcd; {remedy}"))
+    let remedy =
+        "give a file of `etcdctl snapshot save`, or member/snap/db from the data directory of etcd";
+    invalid_data(format!(
+        "it is not a snapshot of etcd or quorate-etcd; {remedy}"
+    ))
 }
 
 fn invalid_data(message: String) -> io::Error {

@@ -56,7 +56,11 @@ impl RevisionKey {
         let revision = Revision(from.try_get_i64().ok()?.try_into().ok()?);
         from = from.strip_prefix(b"_")?;
         let sub_revision = from.try_get_u64().ok()?;
-        matches!(from, [] | [b't']).then_some(Self { revision, sub_revision, is_delete: !from.is_empty() })
+        matches!(from, [] | [b't']).then_some(Self {
+            revision,
+            sub_revision,
+            is_delete: !from.is_empty(),
+        })
     }
 }
 

@@ -44,16 +44,29 @@ pub(crate) async fn stream_snapshot(
     member: Member,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Status>> + Send, Status> {
     let (store, accounts) = read_state(&member).await?;
-    accounts.check_root(member.caller()).map_err(from_account_refusal)?;
+    accounts
+        .check_root(member.caller())
+        .map_err(from_account_refusal)?;
     let owner = member.clone();
     let prepare = move || {
         let database = Database::new(&store, &accounts, owner.node().cluster().as_str());
-        let permit = owner.reserve_unsent_keys(database.changes.sorted_keys().min(COUNTED_KEYS_MAX))?;
+        let permit =
+            owner.reserve_unsent_keys(database.changes.sorted_keys().min(COUNTED_KEYS_MAX))?;
         Some((Writer::new(|| database.buckets()), permit))
     };
-    let (writer, permit) = member.scan_pool().run(prepare).await?.ok_or_else(too_many_requests)?;
+    let (writer, permit) = member
+        .scan_pool()
+        .run(prepare)
+        .await?
+        .ok_or_else(too_many_requests)?;
     let (remaining_bytes, writing) = (writer.file_bytes(), Some((writer, Sha256::new())));
-    let state = SnapshotStream { member, writing, unsent: Bytes::new(), remaining_bytes, _permit: permit };
+    let state = SnapshotStream {
+        member,
+        writing,
+        unsent: Bytes::new(),
+        remaining_bytes,
+        _permit: permit,
+    };
     Ok(stream::try_unfold(state, SnapshotStream::next))
 }
 
@@ -61,8 +74,11 @@ pub(crate) async fn stream_snapshot(
 async fn read_state(member: &Member) -> Result<(Store, Arc<Accounts>), Status> {
     let read = |state: &State| (state.store.clone(), state.accounts.clone());
     let is_leaderless = *member.availability().borrow() == Availability::Leaderless;
-    let linearizable =
-        if is_leaderless { Err(no_leader()) } else { member.read(ReadLevel::Linearizable, read).await };
+    let linearizable = if is_leaderless {
+        Err(no_leader())
+    } else {
+        member.read(ReadLevel::Linearizable, read).await
+    };
     let status = member.status().borrow().clone();
     let (applied, last) = (status.applied, status.last);
     // The empty state of a member without entries would look like a valid backup.
@@ -73,11 +89,13 @@ async fn read_state(member: &Member) -> Result<(Store, Arc<Accounts>), Status> {
     let state = match member.log_replay().get().cloned() {
         _ if applied >= last => member.read(LOCAL, read).await?,
         None => return linearizable,
-        Some(replay) => read(&member.scan_pool().run(move || replay()).await?.map_err(|cause| {
-            Status::failed_precondition(format!(
-                "no majority responds, and this member's log cannot be read: {cause}"
-            ))
-        })?),
+        Some(replay) => read(&member.scan_pool().run(move || replay()).await?.map_err(
+            |cause| {
+                Status::failed_precondition(format!(
+                    "no majority responds, and this member's log cannot be read: {cause}"
+                ))
+            },
+        )?),
     };
     tracing::warn!(
         "no majority responds, so a snapshot has this member's entries up to {last}, and may lack later writes"
@@ -88,7 +106,9 @@ async fn read_state(member: &Member) -> Result<(Store, Arc<Accounts>), Status> {
 impl SnapshotStream {
     async fn next(mut self) -> Result<Option<(SnapshotResponse, Self)>, Status> {
         if self.unsent.is_empty() {
-            let Some((mut writer, mut hash)) = self.writing.take() else { return Ok(None) };
+            let Some((mut writer, mut hash)) = self.writing.take() else {
+                return Ok(None);
+            };
             if self.remaining_bytes == 0 {
                 self.unsent = Bytes::copy_from_slice(&hash.finalize());
             } else {
@@ -103,6 +123,13 @@ impl SnapshotStream {
         let blob = self.unsent.split_to(self.unsent.len().min(MESSAGE_BYTES));
         let remaining_bytes = self.remaining_bytes.saturating_sub(blob.len() as u64);
         self.remaining_bytes = remaining_bytes;
-        Ok(Some((SnapshotResponse { remaining_bytes, blob, ..SnapshotResponse::default() }, self)))
+        Ok(Some((
+            SnapshotResponse {
+                remaining_bytes,
+                blob,
+                ..SnapshotResponse::default()
+            },
+            self,
+        )))
     }
 }

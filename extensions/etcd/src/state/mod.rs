@@ -205,7 +205,10 @@ impl From<coordination::Command> for Command {
 impl State {
     /// Returns the feeds for a [`Server`](crate::Server). Call this before the state is moved into a node.
     pub fn watches(&self) -> Feeds {
-        Feeds { watches: self.store.watches(), published: self.published.clone() }
+        Feeds {
+            watches: self.store.watches(),
+            published: self.published.clone(),
+        }
     }
 
     /// Returns true if all members can apply [`AccountChange::ReplaceKey`].
@@ -230,7 +233,11 @@ impl State {
 
     /// Returns the alarms of clients and of the quota.
     pub(crate) fn active_alarms(&self) -> Alarms {
-        self.alarms.iter().copied().chain(self.quotas.alarm()).collect()
+        self.alarms
+            .iter()
+            .copied()
+            .chain(self.quotas.alarm())
+            .collect()
     }
 
     /// Returns true if a NOSPACE alarm rejects all puts and lease grants.
@@ -258,9 +265,10 @@ impl State {
         let alarm = self.quotas.alarm();
         let answer = match self.admit(caller, &command) {
             // The proposing member has checked its own limit, which other members may not share.
-            Ok(()) if self.has_raised_limits() => {
-                self.store.apply_with_limit(at, command, usize::MAX).map_err(Refusal::Store)
-            }
+            Ok(()) if self.has_raised_limits() => self
+                .store
+                .apply_with_limit(at, command, usize::MAX)
+                .map_err(Refusal::Store),
             Ok(()) => self.store.apply(at, command).map_err(Refusal::Store),
             Err(refusal) => {
                 // A rejected command still advances time, so that leases expire.
@@ -269,7 +277,9 @@ impl State {
             }
         };
         let store_bytes = self.store.size_bytes();
-        self.published.store_bytes.store(store_bytes, Ordering::Relaxed);
+        self.published
+            .store_bytes
+            .store(store_bytes, Ordering::Relaxed);
         self.quotas.clear_if_room(EMPTY_BYTES + store_bytes);
         if self.quotas.alarm() != alarm {
             self.publish_limits();
@@ -279,15 +289,23 @@ impl State {
 
     /// Checks the caller's permissions, and then the quota.
     fn admit(&mut self, caller: &Caller, command: &coordination::Command) -> Result<(), Refusal> {
-        self.accounts.check(caller, command, &self.store).map_err(Refusal::Account)?;
+        self.accounts
+            .check(caller, command, &self.store)
+            .map_err(Refusal::Account)?;
         let added_bytes = command.added_bytes_max();
-        if added_bytes > 0 && (self.refuses_writes() || !self.quotas.admit(self.size_bytes(), added_bytes)) {
+        if added_bytes > 0
+            && (self.refuses_writes() || !self.quotas.admit(self.size_bytes(), added_bytes))
+        {
             return Err(Refusal::Store(coordination::Refusal::NoSpace));
         }
         Ok(())
     }
 
-    fn change_accounts(&mut self, caller: &Caller, change: AccountChange) -> Result<(), AccountRefusal> {
+    fn change_accounts(
+        &mut self,
+        caller: &Caller,
+        change: AccountChange,
+    ) -> Result<(), AccountRefusal> {
         self.accounts.check_root(caller)?;
         Arc::make_mut(&mut self.accounts).change(change)?;
         self.published.accounts.send_replace(self.accounts.clone());
@@ -302,12 +320,15 @@ impl StateMachine for State {
 
     fn apply(&mut self, at: ApplyContext, command: Command) -> Answer {
         self.time = at.time;
-        self.published.log_time_ms.store(at.time.0, Ordering::Relaxed);
+        self.published
+            .log_time_ms
+            .store(at.time.0, Ordering::Relaxed);
         match command {
             Command::Store(command) => self.apply_to_store(at, &Caller::Nobody, command),
             Command::As(caller, command) => self.apply_to_store(at, &caller, command),
             Command::Account(caller, change) => {
-                self.change_accounts(&caller, change).map_err(Refusal::Account)?;
+                self.change_accounts(&caller, change)
+                    .map_err(Refusal::Account)?;
                 Ok(Done::Revision(self.store.contents().revision()))
             }
             Command::Raise(alarm) => {
@@ -342,13 +363,21 @@ impl StateMachine for State {
     }
 
     fn next_timer(&self) -> Option<(LogTime, Command)> {
-        self.store.next_timer().map(|(due, command)| (due, Command::Store(command)))
+        self.store
+            .next_timer()
+            .map(|(due, command)| (due, Command::Store(command)))
     }
 
     fn snapshot(&self) -> StateSnapshot {
         let (members, accounts) = (self.members.clone(), self.accounts.clone());
         let limits = (self.quotas.clone(), self.tokens.clone(), self.time);
-        StateSnapshot { store: self.store.snapshot(), members, accounts, alarms: self.alarms.clone(), limits }
+        StateSnapshot {
+            store: self.store.snapshot(),
+            members,
+            accounts,
+            alarms: self.alarms.clone(),
+            limits,
+        }
     }
 
     fn restore(&mut self, from: &mut dyn Read) -> Result<(), Failure> {
@@ -358,8 +387,12 @@ impl StateMachine for State {
         (self.quotas, self.tokens, self.time) = (quotas, ExtendedTokens::from_list(&tokens), time);
         self.published.accounts.send_replace(self.accounts.clone());
         self.published.tokens.send_replace(self.tokens.clone());
-        self.published.log_time_ms.fetch_max(time.0, Ordering::Relaxed);
-        self.published.store_bytes.store(self.store.size_bytes(), Ordering::Relaxed);
+        self.published
+            .log_time_ms
+            .fetch_max(time.0, Ordering::Relaxed);
+        self.published
+            .store_bytes
+            .store(self.store.size_bytes(), Ordering::Relaxed);
         self.publish_limits();
         Ok(())
     }
@@ -403,14 +436,34 @@ impl StateMachine for State {
     }
 
     fn digest(&self) -> Option<u64> {
-        let digest = |part: io::Result<BytesMut>| part.map_or(0, |part| u64::from(crc32c::crc32c(&part)));
+        let digest =
+            |part: io::Result<BytesMut>| part.map_or(0, |part| u64::from(crc32c::crc32c(&part)));
         // Without accounts, the digest equals that of members whose version does not support accounts.
-        let accounts = if self.accounts.is_untouched() { 0 } else { digest(encoded(&*self.accounts)) };
-        let alarms = if self.alarms.is_empty() { 0 } else { digest(encoded(&self.alarms)) };
-        let parts = digest(encoded(&self.members)).wrapping_add(accounts << 32).wrapping_add(alarms << 16);
-        let quotas = if self.quotas.is_empty() { 0 } else { digest(encoded(&self.quotas)) };
+        let accounts = if self.accounts.is_untouched() {
+            0
+        } else {
+            digest(encoded(&*self.accounts))
+        };
+        let alarms = if self.alarms.is_empty() {
+            0
+        } else {
+            digest(encoded(&self.alarms))
+        };
+        let parts = digest(encoded(&self.members))
+            .wrapping_add(accounts << 32)
+            .wrapping_add(alarms << 16);
+        let quotas = if self.quotas.is_empty() {
+            0
+        } else {
+            digest(encoded(&self.quotas))
+        };
         let limits = (quotas << 8).wrapping_add(self.tokens.digest());
-        Some(self.store.digest()?.wrapping_add(parts).wrapping_add(limits))
+        Some(
+            self.store
+                .digest()?
+                .wrapping_add(parts)
+                .wrapping_add(limits),
+        )
     }
 }
 
@@ -458,7 +511,11 @@ fn encoded(part: &impl Payload) -> io::Result<BytesMut> {
 
 fn write_part<T: Payload>(part: &T, out: &mut dyn Write) -> io::Result<()> {
     let part = encoded(part)?;
-    out.write_all(&u32::try_from(part.len()).map_err(io::Error::other)?.to_le_bytes())?;
+    out.write_all(
+        &u32::try_from(part.len())
+            .map_err(io::Error::other)?
+            .to_le_bytes(),
+    )?;
     out.write_all(&part)
 }
 
@@ -479,10 +536,19 @@ fn read_header(from: &mut dyn Read) -> Result<(LimitsPart, Alarms, Accounts, Mem
     let mut accounts = match &magic {
         MAGIC => Accounts::default(),
         MAGIC_WITH_ACCOUNTS => read_part(from, u32::MAX)?,
-        _ => return Err(Failure("the snapshot was not written by quorate-etcd".to_owned())),
+        _ => {
+            return Err(Failure(
+                "the snapshot was not written by quorate-etcd".to_owned(),
+            ));
+        }
     };
     accounts.recompute_derived();
-    Ok((limits, alarms, accounts, read_part(from, MEMBERS_BYTES_MAX)?))
+    Ok((
+        limits,
+        alarms,
+        accounts,
+        read_part(from, MEMBERS_BYTES_MAX)?,
+    ))
 }
 
 fn read_part<T: Payload>(from: &mut dyn Read, bytes_max: u32) -> Result<T, Failure> {
@@ -490,7 +556,9 @@ fn read_part<T: Payload>(from: &mut dyn Read, bytes_max: u32) -> Result<T, Failu
     from.read_exact(&mut length)?;
     let length = u32::from_le_bytes(length);
     if length > bytes_max {
-        return Err(Failure(format!("a part of the snapshot would take {length} bytes")));
+        return Err(Failure(format!(
+            "a part of the snapshot would take {length} bytes"
+        )));
     }
     // Allocate for the bytes that arrive, not for the untrusted length.
     let mut part = Vec::new();

@@ -40,13 +40,19 @@ impl Quotas {
 
     /// Returns the quota that applies, and the member that has published it.
     pub(crate) fn lowest(&self) -> Option<(u64, NodeId)> {
-        self.by_member.iter().map(|(member, bytes)| (*bytes, *member)).min()
+        self.by_member
+            .iter()
+            .map(|(member, bytes)| (*bytes, *member))
+            .min()
     }
 
     /// Returns the NOSPACE alarm, while it is raised. It names the member with the lowest quota.
     pub(crate) fn alarm(&self) -> Option<Alarm> {
         let (_, member) = self.is_exceeded.then(|| self.lowest())??;
-        Some(Alarm { member: member.0, kind: Alarm::NO_SPACE })
+        Some(Alarm {
+            member: member.0,
+            kind: Alarm::NO_SPACE,
+        })
     }
 
     /// Sets or removes the quota of `member`. Clears the alarm if the quota that applies has risen.

@@ -8,11 +8,22 @@ use crate::accounts::{Access, Hidden};
 
 fn filled() -> State {
     let mut state = State::default();
-    let at = ApplyContext { index: Index(1), offset: 0, time: LogTime(0) };
+    let at = ApplyContext {
+        index: Index(1),
+        offset: 0,
+        time: LogTime(0),
+    };
     let put = Transaction::new().then(Put::new("a", "1"));
-    state.apply(at, coordination::Command::Transaction(put).into()).unwrap();
-    let announcement = Announcement { name: "n1".to_owned(), ..Announcement::default() };
-    state.apply(at, Command::Announce(NodeId(7), Some(announcement))).unwrap();
+    state
+        .apply(at, coordination::Command::Transaction(put).into())
+        .unwrap();
+    let announcement = Announcement {
+        name: "n1".to_owned(),
+        ..Announcement::default()
+    };
+    state
+        .apply(at, Command::Announce(NodeId(7), Some(announcement)))
+        .unwrap();
     state
 }
 
@@ -29,18 +40,46 @@ fn snapshot_without_accounts_round_trips() {
 }
 
 fn with_accounts() -> State {
-    let (mut state, at) = (filled(), ApplyContext { index: Index(2), offset: 0, time: LogTime(0) });
+    let (mut state, at) = (
+        filled(),
+        ApplyContext {
+            index: Index(2),
+            offset: 0,
+            time: LogTime(0),
+        },
+    );
     let (root, role) = (|| "root".to_owned(), || "r".to_owned());
     for change in [
-        AccountChange::AddUser { name: root(), password: None },
-        AccountChange::GrantRole { user: root(), role: root() },
-        AccountChange::AddUser { name: "ann".to_owned(), password: None },
+        AccountChange::AddUser {
+            name: root(),
+            password: None,
+        },
+        AccountChange::GrantRole {
+            user: root(),
+            role: root(),
+        },
+        AccountChange::AddUser {
+            name: "ann".to_owned(),
+            password: None,
+        },
         AccountChange::AddRole { name: role() },
-        AccountChange::Permit { role: role(), key: "a".into(), range_end: "c".into(), access: Access::Read },
-        AccountChange::GrantRole { user: "ann".to_owned(), role: role() },
-        AccountChange::Enable { key: Hidden([7; 32]) },
+        AccountChange::Permit {
+            role: role(),
+            key: "a".into(),
+            range_end: "c".into(),
+            access: Access::Read,
+        },
+        AccountChange::GrantRole {
+            user: "ann".to_owned(),
+            role: role(),
+        },
+        AccountChange::Enable {
+            key: Hidden([7; 32]),
+        },
     ] {
-        state.apply(at, Command::Account(Caller::Server, change)).unwrap();
+        state
+            .apply(at, Command::Account(Caller::Server, change))
+            .unwrap();
     }
     state
 }
@@ -57,22 +96,40 @@ fn snapshot_with_accounts_restores_permissions() {
     let (mut restored, bytes) = (State::default(), written(&state));
     State::proofread(1, &mut &bytes[..]).unwrap();
     restored.restore(&mut &bytes[..]).unwrap();
-    assert_eq!((&restored.accounts, restored.digest()), (&state.accounts, state.digest()));
+    assert_eq!(
+        (&restored.accounts, restored.digest()),
+        (&state.accounts, state.digest())
+    );
     assert_eq!(restored.watches().accounts_now(), state.accounts);
     assert_ne!(restored.digest(), filled().digest());
-    let ann = Caller::Certificate { user: "ann".to_owned() };
+    let ann = Caller::Certificate {
+        user: "ann".to_owned(),
+    };
     let reads = |key: &'static str| restored.accounts.check_read(&ann, &key.into());
-    assert_eq!((reads("b"), reads("c")), (Ok(()), Err(AccountRefusal::Denied)));
+    assert_eq!(
+        (reads("b"), reads("c")),
+        (Ok(()), Err(AccountRefusal::Denied))
+    );
 }
 
 #[test]
 fn snapshot_contains_alarm_until_disarmed() {
-    let (mut state, at) = (with_accounts(), ApplyContext { index: Index(3), offset: 0, time: LogTime(0) });
+    let (mut state, at) = (
+        with_accounts(),
+        ApplyContext {
+            index: Index(3),
+            offset: 0,
+            time: LogTime(0),
+        },
+    );
     let (before, alarm) = (written(&state), Alarm { member: 7, kind: 1 });
     state.apply(at, Command::Raise(alarm)).unwrap();
     let mut restored = State::default();
     restored.restore(&mut &written(&state)[..]).unwrap();
-    assert_eq!((&restored.alarms, restored.digest()), (&[alarm].into(), state.digest()));
+    assert_eq!(
+        (&restored.alarms, restored.digest()),
+        (&[alarm].into(), state.digest())
+    );
     restored.apply(at, Command::Disarm(alarm)).unwrap();
     assert_eq!(written(&restored), before);
 }
@@ -85,8 +142,10 @@ fn snapshot_from_version_before_accounts_round_trips() {
         00000022ae1baaa2010000270400000000000001a475489a77f6f53458020000000000002f1a0a0000000000000001020000 \
         0000000000010000000000000000010000000100000061310000";
     let hex: String = hex.split_whitespace().collect();
-    let bytes: Vec<_> =
-        (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
+    let bytes: Vec<_> = (0..hex.len())
+        .step_by(2)
+        .map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap())
+        .collect();
     let mut state = State::default();
     state.restore(&mut &bytes[..]).unwrap();
     assert_eq!(&state.store.contents().get(b"a").unwrap().value[..], b"1");
@@ -98,10 +157,19 @@ fn snapshot_from_version_before_accounts_round_trips() {
 fn rejected_command_only_advances_time() {
     let mut state = with_accounts();
     let put = || coordination::Command::Transaction(Transaction::new().then(Put::new("b", "1")));
-    let at = |time| ApplyContext { index: Index(3), offset: 0, time: LogTime(time) };
-    let ann = || Caller::Certificate { user: "ann".to_owned() };
+    let at = |time| ApplyContext {
+        index: Index(3),
+        offset: 0,
+        time: LogTime(time),
+    };
+    let ann = || Caller::Certificate {
+        user: "ann".to_owned(),
+    };
     let before = state.store.contents().revision();
-    let grant = coordination::Command::Grant { lease: Some(LeaseId(7)), ttl_seconds: 2 };
+    let grant = coordination::Command::Grant {
+        lease: Some(LeaseId(7)),
+        ttl_seconds: 2,
+    };
     state.apply(at(0), Command::As(ann(), grant)).unwrap();
     for time in 1..=10 {
         let refused = state.apply(at(time * 1000), Command::As(ann(), put()));
@@ -109,14 +177,23 @@ fn rejected_command_only_advances_time() {
         let refused = state.apply(at(time * 1000), put().into());
         assert_eq!(refused, Err(Refusal::Account(AccountRefusal::NoName)));
     }
-    assert_eq!((state.store.contents().revision(), state.store.leases().next()), (before, None));
+    assert_eq!(
+        (
+            state.store.contents().revision(),
+            state.store.leases().next()
+        ),
+        (before, None)
+    );
 }
 
 #[test]
 fn snapshot_truncated_or_with_wrong_magic_is_rejected() {
     for mut bytes in [written(&filled()), written(&with_accounts())] {
         for length in 0..bytes.len() {
-            assert!(State::default().restore(&mut &bytes[..length]).is_err(), "{length} bytes");
+            assert!(
+                State::default().restore(&mut &bytes[..length]).is_err(),
+                "{length} bytes"
+            );
         }
         bytes[0] ^= 1;
         assert!(State::proofread(0, &mut &bytes[..]).is_err());
@@ -125,15 +202,40 @@ fn snapshot_truncated_or_with_wrong_magic_is_rejected() {
 
 #[test]
 fn timer_of_store_ends_expired_leases_despite_accounts() {
-    let (mut state, at) = (State::default(), ApplyContext { index: Index(3), offset: 0, time: LogTime(0) });
-    state.apply(at, coordination::Command::MEASURE.into()).unwrap();
+    let (mut state, at) = (
+        State::default(),
+        ApplyContext {
+            index: Index(3),
+            offset: 0,
+            time: LogTime(0),
+        },
+    );
+    state
+        .apply(at, coordination::Command::MEASURE.into())
+        .unwrap();
     for _ in 0..150 {
-        state.apply(at, coordination::Command::Grant { lease: None, ttl_seconds: 2 }.into()).unwrap();
+        state
+            .apply(
+                at,
+                coordination::Command::Grant {
+                    lease: None,
+                    ttl_seconds: 2,
+                }
+                .into(),
+            )
+            .unwrap();
     }
     state.accounts = with_accounts().accounts;
     while state.store.leases().count() == 150 {
         state
-            .apply(at, coordination::Command::Elapsed { since_ms: u64::MAX, waited_ms: 100 }.into())
+            .apply(
+                at,
+                coordination::Command::Elapsed {
+                    since_ms: u64::MAX,
+                    waited_ms: 100,
+                }
+                .into(),
+            )
             .unwrap();
     }
     let (_, command) = state.next_timer().expect("50 expired leases are left");
@@ -141,7 +243,11 @@ fn timer_of_store_ends_expired_leases_despite_accounts() {
     assert_eq!(state.store.leases().count(), 0);
 }
 
-const AT: ApplyContext = ApplyContext { index: Index(3), offset: 0, time: LogTime(0) };
+const AT: ApplyContext = ApplyContext {
+    index: Index(3),
+    offset: 0,
+    time: LogTime(0),
+};
 const NO_SPACE: Answer = Err(Refusal::Store(coordination::Refusal::NoSpace));
 
 fn put(state: &mut State, bytes: usize) -> Answer {
@@ -153,7 +259,10 @@ fn restored(state: &State) -> State {
     let mut restored = State::default();
     restored.restore(&mut &written(state)[..]).unwrap();
     restored.version_agreed(state.version);
-    assert_eq!((restored.digest(), restored.size_bytes()), (state.digest(), state.size_bytes()));
+    assert_eq!(
+        (restored.digest(), restored.size_bytes()),
+        (state.digest(), state.size_bytes())
+    );
     restored
 }
 
@@ -162,13 +271,25 @@ fn full() -> State {
     let mut state = State::default();
     state.version_agreed(LIMITS);
     for (member, bytes) in [(1, 1 << 30), (2, 1 << 20)] {
-        state.apply(AT, Command::SetQuota(NodeId(member), Some(bytes))).unwrap();
+        state
+            .apply(AT, Command::SetQuota(NodeId(member), Some(bytes)))
+            .unwrap();
     }
     assert_eq!(put(&mut state, 1 << 20), NO_SPACE);
-    assert!(state.active_alarms().is_empty(), "a large write alone raises no alarm");
+    assert!(
+        state.active_alarms().is_empty(),
+        "a large write alone raises no alarm"
+    );
     assert!((0..200).any(|_| put(&mut state, 10_000) == NO_SPACE));
     assert!((1_000_000..=1 << 20).contains(&state.size_bytes()));
-    assert_eq!(state.active_alarms(), [Alarm { member: 2, kind: Alarm::NO_SPACE }].into());
+    assert_eq!(
+        state.active_alarms(),
+        [Alarm {
+            member: 2,
+            kind: Alarm::NO_SPACE
+        }]
+        .into()
+    );
     state
 }
 
@@ -177,21 +298,43 @@ fn quota_exceeded_rejects_puts_and_grants_until_compaction() {
     let mut state = restored(&full());
     assert_eq!(put(&mut state, 0), NO_SPACE);
     assert_eq!(
-        state.apply(AT, coordination::Command::Grant { lease: None, ttl_seconds: 9 }.into()),
+        state.apply(
+            AT,
+            coordination::Command::Grant {
+                lease: None,
+                ttl_seconds: 9
+            }
+            .into()
+        ),
         NO_SPACE
     );
     let delete = Transaction::new().then(coordination::Delete::new("a"));
-    state.apply(AT, coordination::Command::Transaction(delete).into()).unwrap();
-    state.apply(AT, coordination::Command::Compact(coordination::Revision(4)).into()).unwrap();
+    state
+        .apply(AT, coordination::Command::Transaction(delete).into())
+        .unwrap();
+    state
+        .apply(
+            AT,
+            coordination::Command::Compact(coordination::Revision(4)).into(),
+        )
+        .unwrap();
     assert_eq!(put(&mut state, 0), NO_SPACE, "too little was freed");
-    state.apply(AT, coordination::Command::Compact(state.store.contents().revision()).into()).unwrap();
+    state
+        .apply(
+            AT,
+            coordination::Command::Compact(state.store.contents().revision()).into(),
+        )
+        .unwrap();
     assert!(state.watches().limits().alarms.is_empty());
     put(&mut state, 10_000).unwrap();
 }
 
 #[test]
 fn quota_alarm_clears_if_disarmed_or_lowest_quota_rises() {
-    let disarm = Command::Disarm(Alarm { member: 2, kind: Alarm::NO_SPACE });
+    let disarm = Command::Disarm(Alarm {
+        member: 2,
+        kind: Alarm::NO_SPACE,
+    });
     for (command, is_cleared, has_room) in [
         (disarm, true, false),
         (Command::SetQuota(NodeId(1), Some(2 << 30)), false, false),
@@ -201,7 +344,13 @@ fn quota_alarm_clears_if_disarmed_or_lowest_quota_rises() {
         let mut state = full();
         state.apply(AT, command.clone()).unwrap();
         assert_eq!(state.active_alarms().is_empty(), is_cleared, "{command:?}");
-        assert_eq!((put(&mut state, 10_000).is_ok(), state.active_alarms().is_empty()), (has_room, has_room));
+        assert_eq!(
+            (
+                put(&mut state, 10_000).is_ok(),
+                state.active_alarms().is_empty()
+            ),
+            (has_room, has_room)
+        );
     }
 }
 
@@ -209,7 +358,15 @@ fn quota_alarm_clears_if_disarmed_or_lowest_quota_rises() {
 fn alarm_of_client_rejects_puts_once_all_members_are_upgraded() {
     let mut state = State::default();
     state.version_agreed(ALARMS);
-    state.apply(AT, Command::Raise(Alarm { member: 0, kind: Alarm::NO_SPACE })).unwrap();
+    state
+        .apply(
+            AT,
+            Command::Raise(Alarm {
+                member: 0,
+                kind: Alarm::NO_SPACE,
+            }),
+        )
+        .unwrap();
     put(&mut state, 1).unwrap();
     state.version_agreed(LIMITS);
     assert_eq!(put(&mut state, 1), NO_SPACE);
@@ -219,13 +376,27 @@ fn alarm_of_client_rejects_puts_once_all_members_are_upgraded() {
 fn token_extension_survives_restore_and_revives_no_token() {
     let mut state = State::default();
     let extend = |state: &mut State, time, tokens| {
-        let extension = TokenExtension { tokens, lifetime_ms: 5_000 };
-        state.apply(ApplyContext { time: LogTime(time), ..AT }, Command::ExtendTokens(extension)).unwrap();
+        let extension = TokenExtension {
+            tokens,
+            lifetime_ms: 5_000,
+        };
+        state
+            .apply(
+                ApplyContext {
+                    time: LogTime(time),
+                    ..AT
+                },
+                Command::ExtendTokens(extension),
+            )
+            .unwrap();
     };
     extend(&mut state, 10_000, vec![([1; 16], 9_900), ([2; 16], 5_000)]);
     let mut state = restored(&state);
     let feeds = state.watches();
-    assert_eq!([[1; 16], [2; 16]].map(|token| feeds.token_ends_ms(&token)), [Some(15_000), None]);
+    assert_eq!(
+        [[1; 16], [2; 16]].map(|token| feeds.token_ends_ms(&token)),
+        [Some(15_000), None]
+    );
     assert_eq!(feeds.log_time(), LogTime(10_000));
     extend(&mut state, 20_000, vec![([1; 16], 15_000)]);
     assert_eq!(feeds.token_ends_ms(&[1; 16]), None);

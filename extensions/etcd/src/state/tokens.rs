@@ -44,12 +44,16 @@ impl ExtendedTokens {
     }
 
     pub(super) fn to_list(&self) -> Vec<(TokenId, u64)> {
-        self.ends_ms.iter().map(|(token, ends_ms)| (*token, *ends_ms)).collect()
+        self.ends_ms
+            .iter()
+            .map(|(token, ends_ms)| (*token, *ends_ms))
+            .collect()
     }
 
     pub(super) fn from_list(list: &[(TokenId, u64)]) -> Self {
         let mut tokens = Self::default();
-        list.iter().for_each(|(token, ends_ms)| tokens.raise(*token, *ends_ms));
+        list.iter()
+            .for_each(|(token, ends_ms)| tokens.raise(*token, *ends_ms));
         tokens
     }
 
@@ -69,7 +73,9 @@ impl ExtendedTokens {
     }
 
     fn raise(&mut self, token: TokenId, ends_ms: u64) {
-        let ends_ms = self.remove(token).map_or(ends_ms, |before| before.max(ends_ms));
+        let ends_ms = self
+            .remove(token)
+            .map_or(ends_ms, |before| before.max(ends_ms));
         self.ends_ms.insert(token, ends_ms);
         self.by_end.insert((ends_ms, token));
         self.digest = self.digest.wrapping_add(ends_ms);

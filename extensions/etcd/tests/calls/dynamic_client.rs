@@ -69,17 +69,27 @@ impl Decoder for AsBytes {
 impl DynamicClient {
     pub(crate) async fn connect(url: String) -> Self {
         let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/proto");
-        let interface = protox::compile(["auth.proto", "lock.proto", "election.proto"], [directory]).unwrap();
+        let interface =
+            protox::compile(["auth.proto", "lock.proto", "election.proto"], [directory]).unwrap();
         let pool = DescriptorPool::from_file_descriptor_set(interface).unwrap();
         let channel = Endpoint::from_shared(url).unwrap().connect().await.unwrap();
-        Self { pool, channel, tokens: Mutex::default() }
+        Self {
+            pool,
+            channel,
+            tokens: Mutex::default(),
+        }
     }
 
     fn method(&self, name: &str) -> MethodDescriptor {
-        let (service, method) = name.split_once('/').unwrap_or_else(|| panic!("{name} is no method"));
+        let (service, method) = name
+            .split_once('/')
+            .unwrap_or_else(|| panic!("{name} is no method"));
         let service = self.pool.services().find(|known| known.name() == service);
         let service = service.unwrap_or_else(|| panic!("no service {name}"));
-        service.methods().find(|known| known.name() == method).unwrap_or_else(|| panic!("no method {name}"))
+        service
+            .methods()
+            .find(|known| known.name() == method)
+            .unwrap_or_else(|| panic!("no method {name}"))
     }
 
     async fn ready(&self) -> Grpc<Channel> {
@@ -107,10 +117,17 @@ impl DynamicClient {
         if let ("Auth/Authenticate", Ok(response)) = (name, &response) {
             let text = |message, bytes: &Bytes, field| {
                 let message = DynamicMessage::decode(message, bytes.clone()).unwrap();
-                message.get_field_by_name(field).unwrap().as_str().unwrap().to_owned()
+                message
+                    .get_field_by_name(field)
+                    .unwrap()
+                    .as_str()
+                    .unwrap()
+                    .to_owned()
             };
-            let (user, token) =
-                (text(method.input(), &message, "name"), text(method.output(), response, "token"));
+            let (user, token) = (
+                text(method.input(), &message, "name"),
+                text(method.output(), response, "token"),
+            );
             self.tokens.lock().unwrap().insert(user, token);
         }
         format_response(&method, response)
@@ -118,19 +135,33 @@ impl DynamicClient {
 
     /// Opens a keep-alive or watch stream, depending on the first `request`, and sends that request.
     pub(crate) async fn open(&self, user: Option<&str>, request: &str) -> Stream {
-        let method =
-            self.method(if request.starts_with("id:") { "Lease/LeaseKeepAlive" } else { "Watch/Watch" });
+        let method = self.method(if request.starts_with("id:") {
+            "Lease/LeaseKeepAlive"
+        } else {
+            "Watch/Watch"
+        });
         let (requests, receiver) = unbounded();
-        requests.unbounded_send(encoded(method.input(), request)).unwrap();
-        let responses =
-            self.ready().await.streaming(self.request(user, receiver), path(&method), AsBytes).await;
-        Stream { method, requests, responses: responses.map(tonic::Response::into_inner) }
+        requests
+            .unbounded_send(encoded(method.input(), request))
+            .unwrap();
+        let responses = self
+            .ready()
+            .await
+            .streaming(self.request(user, receiver), path(&method), AsBytes)
+            .await;
+        Stream {
+            method,
+            requests,
+            responses: responses.map(tonic::Response::into_inner),
+        }
     }
 }
 
 impl Stream {
     pub(crate) fn send(&self, request: &str) {
-        self.requests.unbounded_send(encoded(self.method.input(), request)).unwrap();
+        self.requests
+            .unbounded_send(encoded(self.method.input(), request))
+            .unwrap();
     }
 
     pub(crate) async fn receive(&mut self) -> String {
@@ -147,12 +178,17 @@ impl Stream {
 }
 
 fn path(method: &MethodDescriptor) -> PathAndQuery {
-    format!("/{}/{}", method.parent_service().full_name(), method.name()).parse().unwrap()
+    format!("/{}/{}", method.parent_service().full_name(), method.name())
+        .parse()
+        .unwrap()
 }
 
 fn encoded(message: MessageDescriptor, text: &str) -> Bytes {
     let parsed = DynamicMessage::parse_text_format(message, text);
-    parsed.unwrap_or_else(|error| panic!("{text}: {error}")).encode_to_vec().into()
+    parsed
+        .unwrap_or_else(|error| panic!("{text}: {error}"))
+        .encode_to_vec()
+        .into()
 }
 
 /// Formats a response, without the fields that differ between clusters.
@@ -163,7 +199,9 @@ fn format_response(method: &MethodDescriptor, response: Result<Bytes, Status>) -
     };
     let mut message = DynamicMessage::decode(method.output(), response).unwrap();
     if let Some(Value::Message(header)) = message.get_field_by_name_mut("header") {
-        ["cluster_id", "member_id", "raft_term"].iter().for_each(|field| header.clear_field_by_name(field));
+        ["cluster_id", "member_id", "raft_term"]
+            .iter()
+            .for_each(|field| header.clear_field_by_name(field));
         // etcd 3.4 leaves this header empty.
         if method.name() == "Alarm" {
             header.clear_field_by_name("revision");

@@ -40,15 +40,32 @@ const VERSIONS: [Version; 2] = [Version::HTTP_11, Version::HTTP_2];
 /// Fields whose values differ between clusters.
 const VARIABLE: [&str; 4] = ["cluster_id", "member_id", "raft_term", "token"];
 /// Fields that only some versions of etcd send.
-const VERSIONED: [&str; 6] =
-    ["grpc_code", "http_code", "http_status", "storageVersion", "dbSizeQuota", "hash_revision"];
+const VERSIONED: [&str; 6] = [
+    "grpc_code",
+    "http_code",
+    "http_status",
+    "storageVersion",
+    "dbSizeQuota",
+    "hash_revision",
+];
 
 async fn serve(config: ServerConfig) -> SocketAddr {
-    first_member(1, NodeConfig::default(), &config.bcrypt_cost(4), PortServices::Everything, None).await.1
+    first_member(
+        1,
+        NodeConfig::default(),
+        &config.bcrypt_cost(4),
+        PortServices::Everything,
+        None,
+    )
+    .await
+    .1
 }
 
 fn post(path: &str, json: impl ToString) -> Request<Body> {
-    Request::post(path).header("host", "localhost:2379").body(Body::new(json.to_string())).unwrap()
+    Request::post(path)
+        .header("host", "localhost:2379")
+        .body(Body::new(json.to_string()))
+        .unwrap()
 }
 
 fn with_header(mut request: Request<Body>, name: &'static str, value: &str) -> Request<Body> {
@@ -63,9 +80,12 @@ where
 {
     let response = if version == Version::HTTP_2 {
         let host = request.headers_mut().remove("host").unwrap();
-        *request.uri_mut() = format!("http://{}{}", host.to_str().unwrap(), request.uri()).parse().unwrap();
-        let (mut sender, connection) =
-            http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
+        *request.uri_mut() = format!("http://{}{}", host.to_str().unwrap(), request.uri())
+            .parse()
+            .unwrap();
+        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(stream))
+            .await
+            .unwrap();
         tokio::spawn(connection);
         timeout(PATIENCE, sender.send_request(request)).await
     } else {
@@ -73,7 +93,10 @@ where
         tokio::spawn(connection);
         timeout(PATIENCE, sender.send_request(request)).await
     };
-    Reply { response: response.unwrap().unwrap(), unread: Vec::new() }
+    Reply {
+        response: response.unwrap().unwrap(),
+        unread: Vec::new(),
+    }
 }
 
 async fn send(address: SocketAddr, version: Version, request: Request<Body>) -> Reply {
@@ -82,7 +105,11 @@ async fn send(address: SocketAddr, version: Version, request: Request<Body>) -> 
 
 /// Makes a call over HTTP/1.1, and returns the first line of the response.
 async fn call(address: SocketAddr, path: &str, json: Value) -> Value {
-    send(address, Version::HTTP_11, post(path, json)).await.next().await.unwrap()
+    send(address, Version::HTTP_11, post(path, json))
+        .await
+        .next()
+        .await
+        .unwrap()
 }
 
 /// A response that is read line by line.
@@ -103,10 +130,16 @@ impl Reply {
             && let Some(frame) = timeout(PATIENCE, self.response.frame()).await.unwrap()
         {
             let data = frame.unwrap().into_data().unwrap_or_default();
-            end = data.iter().position(|byte| *byte == b'\n').map(|at| self.unread.len() + at);
+            end = data
+                .iter()
+                .position(|byte| *byte == b'\n')
+                .map(|at| self.unread.len() + at);
             self.unread.extend_from_slice(&data);
         }
-        let line: Vec<u8> = self.unread.drain(..end.map_or(self.unread.len(), |at| at + 1)).collect();
+        let line: Vec<u8> = self
+            .unread
+            .drain(..end.map_or(self.unread.len(), |at| at + 1))
+            .collect();
         let as_text = |_| String::from_utf8_lossy(&line).trim().into();
         (!line.is_empty()).then(|| serde_json::from_slice(&line).unwrap_or_else(as_text))
     }
@@ -118,7 +151,8 @@ fn normalize(value: &mut Value, is_structure: bool) {
         Value::Object(fields) => {
             let message = fields.get("message").cloned();
             fields.retain(|name, value| {
-                !VERSIONED.contains(&name.as_str()) && (name != "error" || Some(&*value) != message.as_ref())
+                !VERSIONED.contains(&name.as_str())
+                    && (name != "error" || Some(&*value) != message.as_ref())
             });
             for (name, value) in fields {
                 if VARIABLE.contains(&name.as_str()) || is_structure && name == "header" {
@@ -128,7 +162,9 @@ fn normalize(value: &mut Value, is_structure: bool) {
                 }
             }
         }
-        Value::Array(elements) => elements.iter_mut().for_each(|element| normalize(element, is_structure)),
+        Value::Array(elements) => elements
+            .iter_mut()
+            .for_each(|element| normalize(element, is_structure)),
         Value::String(_) if is_structure => *value = "string".into(),
         Value::Number(_) if is_structure => *value = 0.into(),
         _ => {}
@@ -137,13 +173,16 @@ fn normalize(value: &mut Value, is_structure: bool) {
 
 /// Replays the requests of `table`, and returns its text with the server's actual responses.
 async fn replay(address: SocketAddr, version: Version, table: &str) -> String {
-    let (mut text, mut streams, mut tokens) = (String::new(), HashMap::<&str, Reply>::new(), HashMap::new());
+    let (mut text, mut streams, mut tokens) =
+        (String::new(), HashMap::<&str, Reply>::new(), HashMap::new());
     for line in table.lines().filter(|line| !line.starts_with("  ")) {
         writeln!(text, "{line}").unwrap();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (is_structure, line) = line.strip_prefix("~ ").map_or((false, line), |line| (true, line));
+        let (is_structure, line) = line
+            .strip_prefix("~ ")
+            .map_or((false, line), |line| (true, line));
         let show = |value: Option<Value>| {
             value.map_or("the end".to_owned(), |mut value| {
                 normalize(&mut value, is_structure);
@@ -151,7 +190,12 @@ async fn replay(address: SocketAddr, version: Version, table: &str) -> String {
             })
         };
         if let Some(name) = line.strip_suffix(" >") {
-            writeln!(text, "  {}", show(streams.get_mut(name).unwrap().next().await)).unwrap();
+            writeln!(
+                text,
+                "  {}",
+                show(streams.get_mut(name).unwrap().next().await)
+            )
+            .unwrap();
             continue;
         }
         let (name, line) = line.split_once(" < ").unwrap_or(("", line));
@@ -161,13 +205,22 @@ async fn replay(address: SocketAddr, version: Version, table: &str) -> String {
         let mut request = post(path, body);
         *request.method_mut() = method.trim().parse().unwrap_or(hyper::Method::POST);
         if !user.is_empty() {
-            request =
-                with_header(request, "authorization", tokens.get(user).map_or("invalid", String::as_str));
+            request = with_header(
+                request,
+                "authorization",
+                tokens.get(user).map_or("invalid", String::as_str),
+            );
         }
         let mut reply = send(address, version, request).await;
         let first = reply.next().await;
-        if let Some(token) = first.as_ref().and_then(|response| response["token"].as_str()) {
-            let user = serde_json::from_str::<Value>(body).unwrap()["name"].as_str().unwrap().to_owned();
+        if let Some(token) = first
+            .as_ref()
+            .and_then(|response| response["token"].as_str())
+        {
+            let user = serde_json::from_str::<Value>(body).unwrap()["name"]
+                .as_str()
+                .unwrap()
+                .to_owned();
             tokens.insert(user, token.to_owned());
         }
         writeln!(text, "  {} {}", reply.status(), show(first)).unwrap();
@@ -181,7 +234,10 @@ async fn gateway_matches_recorded_etcd_responses() {
     let expected = fs::read_to_string(table_file("gateway.txt")).unwrap();
     let servers = match std::env::var("ETCD") {
         // Without TLS, etcd takes every HTTP/2 connection for gRPC.
-        Ok(url) => vec![(url.trim_start_matches("http://").parse().unwrap(), Version::HTTP_11)],
+        Ok(url) => vec![(
+            url.trim_start_matches("http://").parse().unwrap(),
+            Version::HTTP_11,
+        )],
         Err(_) => {
             futures::future::join_all(
                 VERSIONS.map(async |version| (serve(ServerConfig::default()).await, version)),
@@ -197,10 +253,17 @@ async fn gateway_matches_recorded_etcd_responses() {
         let mut wrong = String::new();
         for (number, (actual, expected)) in (1..).zip(actual.lines().zip(expected.lines())) {
             if actual != expected {
-                writeln!(wrong, "gateway.txt:{number}\n  wanted {expected}\n  got    {actual}").unwrap();
+                writeln!(
+                    wrong,
+                    "gateway.txt:{number}\n  wanted {expected}\n  got    {actual}"
+                )
+                .unwrap();
             }
         }
-        assert!(wrong.is_empty() && actual == expected, "{version:?}\n{wrong}");
+        assert!(
+            wrong.is_empty() && actual == expected,
+            "{version:?}\n{wrong}"
+        );
     }
 }
 
@@ -210,7 +273,9 @@ async fn gateway_stream_takes_requests_while_it_responds() {
     for version in VERSIONS {
         let (sender, chunks) = unbounded::<&'static str>();
         let frames = chunks.map(|chunk| Ok::<_, Infallible>(Frame::data(Bytes::from(chunk))));
-        sender.unbounded_send(r#"{"create_request":{"key":"YQ=="}} {"cancel_"#).unwrap();
+        sender
+            .unbounded_send(r#"{"create_request":{"key":"YQ=="}} {"cancel_"#)
+            .unwrap();
         let request = post("/v3/watch", "").map(|_| Body::new(StreamBody::new(frames)));
         let mut watch = send(address, version, request).await;
         assert_eq!(watch.next().await.unwrap()["result"]["created"], true);
@@ -229,12 +294,26 @@ async fn gateway_sends_large_ranges_and_snapshots_completely() {
     for key in ["YQ==", "Yg==", "Yw=="] {
         call(address, "/v3/kv/put", json!({"key": key, "value": value})).await;
     }
-    let range = call(address, "/v3/kv/range", json!({"key": "AA==", "range_end": "AA=="})).await;
+    let range = call(
+        address,
+        "/v3/kv/range",
+        json!({"key": "AA==", "range_end": "AA=="}),
+    )
+    .await;
     assert!(range["count"] == "3" && (0..3).all(|index| range["kvs"][index]["value"] == value));
-    let (mut snapshot, mut file) =
-        (send(address, Version::HTTP_11, post("/v3/maintenance/snapshot", "")).await, Vec::new());
+    let (mut snapshot, mut file) = (
+        send(
+            address,
+            Version::HTTP_11,
+            post("/v3/maintenance/snapshot", ""),
+        )
+        .await,
+        Vec::new(),
+    );
     while let Some(line) = snapshot.next().await {
-        STANDARD.decode_vec(line["result"]["blob"].as_str().unwrap(), &mut file).unwrap();
+        STANDARD
+            .decode_vec(line["result"]["blob"].as_str().unwrap(), &mut file)
+            .unwrap();
     }
     let (database, hash) = file.split_at(file.len() - 32);
     assert!(database.len() > 600_000 && Sha256::digest(database)[..] == *hash);
@@ -244,8 +323,12 @@ async fn gateway_sends_large_ranges_and_snapshots_completely() {
 async fn gateway_rejects_request_above_limit() {
     let address = serve(ServerConfig::default()).await;
     for path in ["/v3/kv/put", "/v3/watch"] {
-        let mut reply =
-            send(address, Version::HTTP_2, post(path, json!({"unknown": "a".repeat(5 << 20)}))).await;
+        let mut reply = send(
+            address,
+            Version::HTTP_2,
+            post(path, json!({"unknown": "a".repeat(5 << 20)})),
+        )
+        .await;
         assert_eq!(reply.status(), 429, "{:?}", reply.next().await);
     }
 }
@@ -270,7 +353,13 @@ async fn gateway_lock_call_ends_at_timeout_or_disconnect() {
     waiting.abort();
     wait_for_queue("1").await;
     assert_eq!(
-        send(address, Version::HTTP_11, with_header(lock(3), "grpc-timeout", "50m")).await.status(),
+        send(
+            address,
+            Version::HTTP_11,
+            with_header(lock(3), "grpc-timeout", "50m")
+        )
+        .await
+        .status(),
         504
     );
 }
@@ -278,22 +367,52 @@ async fn gateway_lock_call_ends_at_timeout_or_disconnect() {
 #[tokio::test]
 async fn gateway_without_leader_fails_with_old_and_new_error_fields() {
     let config = ServerConfig::default();
-    let (_node, address) =
-        first_member(3, NodeConfig::default(), &config, PortServices::Everything, None).await;
+    let (_node, address) = first_member(
+        3,
+        NodeConfig::default(),
+        &config,
+        PortServices::Everything,
+        None,
+    )
+    .await;
     let needs_leader = |path| with_header(post(path, "{}"), "grpc-metadata-hasleader", "true");
     let mut unary = send(address, Version::HTTP_11, needs_leader("/v3/kv/range")).await;
-    let error = json!({"code": 14, "error": "etcdserver: no leader", "message": "etcdserver: no leader"});
+    let error =
+        json!({"code": 14, "error": "etcdserver: no leader", "message": "etcdserver: no leader"});
     assert_eq!((unary.status(), unary.next().await), (503, Some(error)));
-    let mut stream = send(address, Version::HTTP_11, needs_leader("/v3/lease/keepalive")).await;
-    assert_eq!((stream.status(), &stream.next().await.unwrap()["error"]["grpc_code"]), (503, &json!(14)));
+    let mut stream = send(
+        address,
+        Version::HTTP_11,
+        needs_leader("/v3/lease/keepalive"),
+    )
+    .await;
+    assert_eq!(
+        (
+            stream.status(),
+            &stream.next().await.unwrap()["error"]["grpc_code"]
+        ),
+        (503, &json!(14))
+    );
 }
 
 #[tokio::test]
 async fn gateway_is_absent_if_disabled_and_on_metrics_ports() {
     let config = ServerConfig::default();
-    let (_node, metrics) = first_member(1, NodeConfig::default(), &config, PortServices::Metrics, None).await;
+    let (_node, metrics) = first_member(
+        1,
+        NodeConfig::default(),
+        &config,
+        PortServices::Metrics,
+        None,
+    )
+    .await;
     for address in [metrics, serve(config.grpc_gateway(false)).await] {
-        let reply = send(address, Version::HTTP_11, post("/v3/kv/put", json!({"key": "YQ=="}))).await;
+        let reply = send(
+            address,
+            Version::HTTP_11,
+            post("/v3/kv/put", json!({"key": "YQ=="})),
+        )
+        .await;
         assert_eq!(reply.status(), 405);
     }
 }
@@ -304,7 +423,12 @@ async fn gateway_admits_only_listed_hosts_and_origins() {
     let address = serve(config.cors_origins(vec!["https://a.example".to_owned()])).await;
     let list = |name, value| with_header(post("/v3/lease/leases", ""), name, value);
     for version in VERSIONS {
-        assert_eq!(send(address, version, list("host", "b.example")).await.status(), 421);
+        assert_eq!(
+            send(address, version, list("host", "b.example"))
+                .await
+                .status(),
+            421
+        );
         for (origin, is_allowed) in [("https://a.example", true), ("https://b.example", false)] {
             let reply = send(address, version, list("origin", origin)).await;
             let allowed = reply.response.headers().get("access-control-allow-origin");
@@ -320,16 +444,36 @@ async fn gateway_admits_only_listed_hosts_and_origins() {
 async fn gateway_takes_no_user_from_client_certificate() {
     let authority = Authority::default();
     let (tls, _directory) = mutual_tls(&authority);
-    let (config, tls) = (ServerConfig::default().bcrypt_cost(4), Some(tls.name_users()));
-    let (_node, address) =
-        first_member(1, NodeConfig::default(), &config, PortServices::Everything, tls).await;
+    let (config, tls) = (
+        ServerConfig::default().bcrypt_cost(4),
+        Some(tls.name_users()),
+    );
+    let (_node, address) = first_member(
+        1,
+        NodeConfig::default(),
+        &config,
+        PortServices::Everything,
+        tls,
+    )
+    .await;
     let send_as = async |name, request| {
-        send_on(connect(address, &authority, Some(name)).await.unwrap(), Version::HTTP_11, request).await
+        send_on(
+            connect(address, &authority, Some(name)).await.unwrap(),
+            Version::HTTP_11,
+            request,
+        )
+        .await
     };
     let hash = STANDARD.encode(bcrypt::hash("secret", 4).unwrap());
     for (path, request) in [
-        ("/v3/auth/user/add", json!({"name": "root", "hashedPassword": hash})),
-        ("/v3/auth/user/grant", json!({"user": "root", "role": "root"})),
+        (
+            "/v3/auth/user/add",
+            json!({"name": "root", "hashedPassword": hash}),
+        ),
+        (
+            "/v3/auth/user/grant",
+            json!({"user": "root", "role": "root"}),
+        ),
         ("/v3/auth/enable", json!({})),
     ] {
         assert_eq!(send_as("root", post(path, request)).await.status(), 200);
@@ -337,13 +481,29 @@ async fn gateway_takes_no_user_from_client_certificate() {
     let put = || post("/v3/kv/put", json!({"key": "YQ=="}));
     let mut refused = send_as("root", put()).await;
     assert_eq!(refused.status(), 400);
-    assert!(refused.next().await.unwrap().as_str().unwrap().starts_with("CommonName of client"));
-    let login = post("/v3/auth/authenticate", json!({"name": "root", "password": "secret"}));
+    assert!(
+        refused
+            .next()
+            .await
+            .unwrap()
+            .as_str()
+            .unwrap()
+            .starts_with("CommonName of client")
+    );
+    let login = post(
+        "/v3/auth/authenticate",
+        json!({"name": "root", "password": "secret"}),
+    );
     let login = send_as("", login).await.next().await.unwrap();
     assert_eq!(send_as("", put()).await.status(), 400);
     for header in ["authorization", "grpc-metadata-token"] {
         assert_eq!(
-            send_as("", with_header(put(), header, login["token"].as_str().unwrap())).await.status(),
+            send_as(
+                "",
+                with_header(put(), header, login["token"].as_str().unwrap())
+            )
+            .await
+            .status(),
             200
         );
     }

@@ -52,8 +52,14 @@ async fn first_member(
 ) -> (Node<State>, SocketAddr) {
     let state = State::default();
     let watches = state.watches();
-    let node = Node::builder("calls", 1, 1..=members, state).engine::<Raft>().config(node);
-    let node = node.storage(MemoryLog::new()).transport(LocalNetwork::new().transport(1)).start().unwrap();
+    let node = Node::builder("calls", 1, 1..=members, state)
+        .engine::<Raft>()
+        .config(node);
+    let node = node
+        .storage(MemoryLog::new())
+        .transport(LocalNetwork::new().transport(1))
+        .start()
+        .unwrap();
     if members == 1 {
         node.wait_for_leader().await.unwrap();
     }
@@ -67,12 +73,15 @@ async fn first_member(
 /// Starts member 1 of a cluster of `members`, without TLS and with the lowest bcrypt cost. Returns the node and its client URL.
 async fn start_plain(members: u64, node: NodeConfig) -> (Node<State>, String) {
     let server = ServerConfig::default().bcrypt_cost(4);
-    let (node, address) = first_member(members, node, &server, PortServices::Everything, None).await;
+    let (node, address) =
+        first_member(members, node, &server, PortServices::Everything, None).await;
     (node, format!("http://{address}"))
 }
 
 fn table_file(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/calls").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/calls")
+        .join(name)
 }
 
 /// Replays the requests of a file, and returns its text with the server's actual responses.
@@ -84,7 +93,9 @@ async fn replay(client: &DynamicClient, table: &str) -> String {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (user, line) = line.split_once(" | ").map_or((None, line), |(user, line)| (Some(user), line));
+        let (user, line) = line
+            .split_once(" | ")
+            .map_or((None, line), |(user, line)| (Some(user), line));
         let response = if let Some((name, request)) = line.split_once(" < ") {
             match streams.get(name) {
                 Some(stream) => stream.send(request),
@@ -92,7 +103,10 @@ async fn replay(client: &DynamicClient, table: &str) -> String {
             }
             continue;
         } else if let Some(name) = line.strip_suffix(" >") {
-            let received = timeout(Duration::from_secs(20), streams.get_mut(name).unwrap().receive());
+            let received = timeout(
+                Duration::from_secs(20),
+                streams.get_mut(name).unwrap().receive(),
+            );
             received.await.unwrap_or_else(|_| "nothing".to_owned())
         } else {
             let (method, request) = line.split_once(' ').unwrap_or((line, ""));
@@ -124,9 +138,16 @@ async fn every_call_matches_recorded_etcd_response() {
         let lines = actual.lines().zip(wanted.lines()).enumerate();
         let different = lines.filter(|(_, (response, wanted))| response != wanted);
         wrong.extend(different.map(|(line, (response, wanted))| {
-            format!("{name}:{}\n  wanted {wanted}\n  got    {response}\n", line + 1)
+            format!(
+                "{name}:{}\n  wanted {wanted}\n  got    {response}\n",
+                line + 1
+            )
         }));
-        assert_eq!(actual.lines().count(), wanted.lines().count(), "{name}: a response is missing");
+        assert_eq!(
+            actual.lines().count(),
+            wanted.lines().count(),
+            "{name}: a response is missing"
+        );
     }
     assert!(wrong.is_empty(), "{}", wrong.concat());
 }

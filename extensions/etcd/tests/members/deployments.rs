@@ -15,8 +15,8 @@ use prost::Message;
 use quorate::transport::ByteStream;
 use quorate_etcd::wire::request_op::Request as Operation;
 use quorate_etcd::wire::{
-    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest, RangeRequest, RangeResponse,
-    RequestOp, StatusRequest, TxnRequest, UserAddOptions,
+    AuthEnableRequest, AuthUserAddRequest, AuthUserGrantRoleRequest, PutRequest, RangeRequest,
+    RangeResponse, RequestOp, StatusRequest, TxnRequest, UserAddOptions,
 };
 use rcgen::DnType;
 use tests::authority::Authority;
@@ -47,16 +47,24 @@ impl Machine {
     /// Creates a directory with `ca.crt`, and with `server.crt` and `server.key` for the common name `name`.
     fn new(authority: &Authority, name: &str) -> Self {
         let host = ProcessCluster::default();
-        let [certificate, key] = authority.issue_with(&["localhost", "127.0.0.1", "127.0.0.2"], |params| {
-            params.distinguished_name.push(DnType::CommonName, name);
-        });
-        for (file, content) in [("ca.crt", authority.pem()), ("server.crt", certificate), ("server.key", key)]
-        {
+        let [certificate, key] =
+            authority.issue_with(&["localhost", "127.0.0.1", "127.0.0.2"], |params| {
+                params.distinguished_name.push(DnType::CommonName, name);
+            });
+        for (file, content) in [
+            ("ca.crt", authority.pem()),
+            ("server.crt", certificate),
+            ("server.key", key),
+        ] {
             host.write_file(file, content);
         }
         let socket = host.path("notify");
         let notifications = UnixDatagram::bind(&socket).unwrap();
-        Self { host, notifications, notify_socket: socket.display().to_string() }
+        Self {
+            host,
+            notifications,
+            notify_socket: socket.display().to_string(),
+        }
     }
 
     fn alone() -> Self {
@@ -74,7 +82,9 @@ impl Machine {
     /// Starts the member. `settings` has flags and variables, separated by whitespace, and comment lines.
     fn start(&mut self, settings: &str) {
         let mut command = Command::new(PROGRAM);
-        command.env("NOTIFY_SOCKET", &self.notify_socket).current_dir(self.host.directory());
+        command
+            .env("NOTIFY_SOCKET", &self.notify_socket)
+            .current_dir(self.host.directory());
         for word in self
             .expand(settings)
             .lines()
@@ -119,30 +129,56 @@ impl Machine {
             return stream;
         }
         let read = |file| fs::read(self.path(file));
-        let authority = read("data/fixtures/client/cert.pem").or_else(|_| read("ca.crt")).unwrap();
-        let identity =
-            Certificate::parse(&read("server.crt").unwrap(), &read("server.key").unwrap(), "").unwrap();
-        let connector =
-            TlsConnector::from(caller(authorities(&authority, "").unwrap(), Some(&identity), b"h2").unwrap());
-        ByteStream::new(connector.connect("localhost".try_into().unwrap(), stream).await.unwrap())
+        let authority = read("data/fixtures/client/cert.pem")
+            .or_else(|_| read("ca.crt"))
+            .unwrap();
+        let identity = Certificate::parse(
+            &read("server.crt").unwrap(),
+            &read("server.key").unwrap(),
+            "",
+        )
+        .unwrap();
+        let connector = TlsConnector::from(
+            caller(authorities(&authority, "").unwrap(), Some(&identity), b"h2").unwrap(),
+        );
+        ByteStream::new(
+            connector
+                .connect("localhost".try_into().unwrap(), stream)
+                .await
+                .unwrap(),
+        )
     }
 
-    async fn send(&self, url: &str, request: Request<Full<Bytes>>) -> (hyper::http::response::Parts, Bytes) {
+    async fn send(
+        &self,
+        url: &str,
+        request: Request<Full<Bytes>>,
+    ) -> (hyper::http::response::Parts, Bytes) {
         let stream = TokioIo::new(self.connect(url).await);
         let (mut sender, connection) =
-            hyper::client::conn::http2::handshake(TokioExecutor::new(), stream).await.unwrap();
+            hyper::client::conn::http2::handshake(TokioExecutor::new(), stream)
+                .await
+                .unwrap();
         tokio::spawn(connection);
-        let (head, body) =
-            timeout(TIMEOUT, sender.send_request(request)).await.unwrap().unwrap().into_parts();
+        let (head, body) = timeout(TIMEOUT, sender.send_request(request))
+            .await
+            .unwrap()
+            .unwrap()
+            .into_parts();
         (head, body.collect().await.unwrap().to_bytes())
     }
 
     async fn http_status(&self, url: &str, path: &str) -> u16 {
-        self.send(url, Request::get(format!("http://a{path}")).body(Full::default()).unwrap())
-            .await
-            .0
-            .status
-            .as_u16()
+        self.send(
+            url,
+            Request::get(format!("http://a{path}"))
+                .body(Full::default())
+                .unwrap(),
+        )
+        .await
+        .0
+        .status
+        .as_u16()
     }
 
     /// Calls a unary method. Returns the encoded response, or the message of the error.
@@ -152,17 +188,27 @@ impl Machine {
         let request = Request::post(format!("http://a/etcdserverpb.{method}"))
             .header("content-type", "application/grpc");
         let (head, body) = self.send(url, request.body(body).unwrap()).await;
-        Status::from_header_map(&head.headers)
-            .map_or_else(|| Ok(body.slice(5..)), |status| Err(status.message().to_owned()))
+        Status::from_header_map(&head.headers).map_or_else(
+            || Ok(body.slice(5..)),
+            |status| Err(status.message().to_owned()),
+        )
     }
 
     async fn put(&self, url: &str, value: &[u8]) -> Result<(), String> {
-        let put = PutRequest { key: "key".into(), value: value.to_vec().into(), ..PutRequest::default() };
+        let put = PutRequest {
+            key: "key".into(),
+            value: value.to_vec().into(),
+            ..PutRequest::default()
+        };
         self.call(url, "KV/Put", put).await.map(drop)
     }
 
     async fn get(&self, url: &str, serializable: bool) -> Result<Option<Bytes>, String> {
-        let range = RangeRequest { key: "key".into(), serializable, ..RangeRequest::default() };
+        let range = RangeRequest {
+            key: "key".into(),
+            serializable,
+            ..RangeRequest::default()
+        };
         let response = RangeResponse::decode(self.call(url, "KV/Range", range).await?).unwrap();
         Ok(response.kvs.into_iter().next().map(|pair| pair.value))
     }
@@ -183,25 +229,49 @@ async fn deploy(mut machine: Machine, settings: &str, url: &str) -> Machine {
 async fn assert_http_is_separate(machine: &Machine) {
     let http = "https://127.0.0.1:{http}";
     assert_eq!(
-        [machine.http_status(http, "/health").await, machine.http_status(SECURE, "/health").await],
+        [
+            machine.http_status(http, "/health").await,
+            machine.http_status(SECURE, "/health").await
+        ],
         [200, 404]
     );
-    assert!(machine.put(http, b"").await.unwrap_err().contains("serves no gRPC"));
+    assert!(
+        machine
+            .put(http, b"")
+            .await
+            .unwrap_err()
+            .contains("serves no gRPC")
+    );
 }
 
 #[tokio::test]
 async fn kubeadm_configuration_serves_clients_and_probes() {
-    let machine = deploy(Machine::alone(), include_str!("deployments/kubeadm.txt"), SECURE).await;
+    let machine = deploy(
+        Machine::alone(),
+        include_str!("deployments/kubeadm.txt"),
+        SECURE,
+    )
+    .await;
     machine.assert_serves("https://127.0.0.2:{client}").await;
     for probe in ["/livez", "/readyz", "/health?serializable=false"] {
-        assert_eq!(machine.http_status("http://127.0.0.1:{metrics}", probe).await, 200, "{probe}");
+        assert_eq!(
+            machine
+                .http_status("http://127.0.0.1:{metrics}", probe)
+                .await,
+            200,
+            "{probe}"
+        );
     }
 }
 
 #[tokio::test]
 async fn k3s_configuration_file_serves_on_all_ports() {
     let machine = Machine::alone();
-    fs::write(machine.path("config"), machine.expand(include_str!("deployments/k3s.yaml"))).unwrap();
+    fs::write(
+        machine.path("config"),
+        machine.expand(include_str!("deployments/k3s.yaml")),
+    )
+    .unwrap();
     let machine = deploy(machine, "--config-file={dir}/config", SECURE).await;
     assert_http_is_separate(&machine).await;
     for url in ["https://127.0.0.1:{peer}", "https://127.0.0.2:{peer}"] {
@@ -211,8 +281,15 @@ async fn k3s_configuration_file_serves_on_all_ports() {
 
 #[tokio::test]
 async fn talos_configuration_separates_grpc_and_http() {
-    assert_http_is_separate(&deploy(Machine::alone(), include_str!("deployments/talos.txt"), SECURE).await)
-        .await;
+    assert_http_is_separate(
+        &deploy(
+            Machine::alone(),
+            include_str!("deployments/talos.txt"),
+            SECURE,
+        )
+        .await,
+    )
+    .await;
 }
 
 /// Talos passes the initial cluster only while the data directory is empty.
@@ -220,13 +297,21 @@ async fn talos_configuration_separates_grpc_and_http() {
 async fn talos_configuration_restarts_without_initial_cluster() {
     let settings = include_str!("deployments/talos.txt");
     let machine = deploy(Machine::alone(), settings, SECURE).await;
-    let restart: Vec<_> = settings.lines().filter(|line| !line.starts_with("--initial-cluster")).collect();
+    let restart: Vec<_> = settings
+        .lines()
+        .filter(|line| !line.starts_with("--initial-cluster"))
+        .collect();
     deploy(machine, &restart.join("\n"), SECURE).await;
 }
 
 #[tokio::test]
 async fn kubespray_configuration_accepts_large_request() {
-    let machine = deploy(Machine::alone(), include_str!("deployments/kubespray.txt"), SECURE).await;
+    let machine = deploy(
+        Machine::alone(),
+        include_str!("deployments/kubespray.txt"),
+        SECURE,
+    )
+    .await;
     machine.put(SECURE, &vec![0; 2 << 20]).await.unwrap();
 }
 
@@ -234,7 +319,8 @@ async fn kubespray_configuration_accepts_large_request() {
 async fn bitnami_configuration_keeps_generated_certificate() {
     let settings = include_str!("deployments/bitnami.txt");
     let machine = deploy(Machine::alone(), settings, SECURE).await;
-    let certificate = |machine: &Machine| fs::read(machine.path("data/fixtures/client/cert.pem")).unwrap();
+    let certificate =
+        |machine: &Machine| fs::read(machine.path("data/fixtures/client/cert.pem")).unwrap();
     let first = certificate(&machine);
     assert_eq!(certificate(&deploy(machine, settings, SECURE).await), first);
 }
@@ -257,7 +343,10 @@ async fn unix_sockets_and_wal_directory_survive_crash() {
     let mut machine = deploy(Machine::alone(), settings, "unix://{dir}/plain").await;
     machine.start(settings);
     machine.wait_until_ready();
-    assert_eq!(machine.get(PLAIN, false).await.unwrap().unwrap(), "unix://{dir}/plain");
+    assert_eq!(
+        machine.get(PLAIN, false).await.unwrap().unwrap(),
+        "unix://{dir}/plain"
+    );
     for url in ["unixs://{dir}/secure", SECURE] {
         machine.assert_serves(url).await;
     }
@@ -278,7 +367,10 @@ fn start_member(machines: &mut [Machine], position: usize, scheme: &str, flags: 
         .iter()
         .enumerate()
         .map(|(at, machine)| machine.expand(&format!("n{at}={scheme}://localhost:{{peer}}")));
-    let (cluster, peer) = (listed.collect::<Vec<_>>().join(","), format!("{scheme}://localhost:{{peer}}"));
+    let (cluster, peer) = (
+        listed.collect::<Vec<_>>().join(","),
+        format!("{scheme}://localhost:{{peer}}"),
+    );
     machines[position].start(&format!(
         "--name=n{position} --data-dir=data --listen-client-urls={PLAIN} --initial-cluster={cluster} --listen-peer-urls={peer}
          --initial-advertise-peer-urls={peer} {flags}"
@@ -332,11 +424,15 @@ async fn peer_with_other_common_name_is_rejected() {
 async fn peers_move_to_tls_one_at_a_time() {
     let mut machines = machines(["a", "b"]);
     start_all(&mut machines, "http", "");
-    let both =
-        format!("{PEER_FILES} --listen-peer-urls=http://localhost:{{peer}},https://localhost:{{peer}}");
-    for (position, scheme, flags) in
-        [(0, "http", &*both), (1, "http", &both), (0, "https", PEER_FILES), (1, "https", PEER_FILES)]
-    {
+    let both = format!(
+        "{PEER_FILES} --listen-peer-urls=http://localhost:{{peer}},https://localhost:{{peer}}"
+    );
+    for (position, scheme, flags) in [
+        (0, "http", &*both),
+        (1, "http", &both),
+        (0, "https", PEER_FILES),
+        (1, "https", PEER_FILES),
+    ] {
         start_member(&mut machines, position, scheme, flags);
         machines[position].wait_until_ready();
     }
@@ -358,24 +454,46 @@ async fn request_above_limits_of_other_member_is_replicated() {
             key: format!("key{}", "+".repeat(key)).into(),
             ..PutRequest::default()
         };
-        let success =
-            (0..operations).map(|key| RequestOp { request: Some(Operation::RequestPut(put(key))) }).collect();
-        TxnRequest { success, ..TxnRequest::default() }
+        let success = (0..operations)
+            .map(|key| RequestOp {
+                request: Some(Operation::RequestPut(put(key))),
+            })
+            .collect();
+        TxnRequest {
+            success,
+            ..TxnRequest::default()
+        }
     };
     for (position, operations) in [(0, 1001), (1, 129)] {
-        let error = machines[position].call(PLAIN, "KV/Txn", transaction(operations)).await.unwrap_err();
+        let error = machines[position]
+            .call(PLAIN, "KV/Txn", transaction(operations))
+            .await
+            .unwrap_err();
         assert_eq!(error, "etcdserver: too many operations in txn request");
     }
     // The members agree on their version shortly after they start.
-    eventually("the transaction", async || machines[0].call(PLAIN, "KV/Txn", transaction(1000)).await).await;
-    assert!(eventually("a read", async || machines[1].get(PLAIN, false).await).await.is_some());
+    eventually("the transaction", async || {
+        machines[0].call(PLAIN, "KV/Txn", transaction(1000)).await
+    })
+    .await;
+    assert!(
+        eventually("a read", async || machines[1].get(PLAIN, false).await)
+            .await
+            .is_some()
+    );
     assert_eq!(
         machines[1].put(PLAIN, &vec![0; 3 << 19]).await.unwrap_err(),
         "etcdserver: request is too large"
     );
-    eventually("a write", async || machines[0].put(PLAIN, &vec![0; 17 << 20]).await).await;
+    eventually("a write", async || {
+        machines[0].put(PLAIN, &vec![0; 17 << 20]).await
+    })
+    .await;
     assert_eq!(
-        eventually("a read", async || machines[1].get(PLAIN, false).await).await.unwrap().len(),
+        eventually("a read", async || machines[1].get(PLAIN, false).await)
+            .await
+            .unwrap()
+            .len(),
         17 << 20
     );
 }
@@ -399,8 +517,16 @@ async fn restarted_member_without_majority_serves_own_state() {
     restart_first_alone(&mut machines);
     let survivor = &machines[0];
     assert_eq!(survivor.http_status(PLAIN, "/livez").await, 200);
-    survivor.call(PLAIN, "Maintenance/Status", StatusRequest {}).await.unwrap();
-    assert_eq!(eventually("a read", async || survivor.get(PLAIN, true).await).await.unwrap(), "kept");
+    survivor
+        .call(PLAIN, "Maintenance/Status", StatusRequest {})
+        .await
+        .unwrap();
+    assert_eq!(
+        eventually("a read", async || survivor.get(PLAIN, true).await)
+            .await
+            .unwrap(),
+        "kept"
+    );
     assert!(!survivor.is_ready());
     start_member(&mut machines, 1, "http", "");
     machines[0].wait_until_ready();
@@ -426,10 +552,20 @@ async fn restarted_member_without_majority_does_not_forget_auth() {
     };
     first.call(PLAIN, "Auth/UserAdd", add).await.unwrap();
     first
-        .call(PLAIN, "Auth/UserGrantRole", AuthUserGrantRoleRequest { user: root(), role: root() })
+        .call(
+            PLAIN,
+            "Auth/UserGrantRole",
+            AuthUserGrantRoleRequest {
+                user: root(),
+                role: root(),
+            },
+        )
         .await
         .unwrap();
-    first.call(PLAIN, "Auth/AuthEnable", AuthEnableRequest {}).await.unwrap();
+    first
+        .call(PLAIN, "Auth/AuthEnable", AuthEnableRequest {})
+        .await
+        .unwrap();
     eventually("a new digest", async || digest_other_than(&without_users)).await;
     restart_first_alone(&mut machines);
     machines[0].get(PLAIN, true).await.unwrap_err();

@@ -12,7 +12,10 @@ const REMOVED: &str = "the member has been permanently removed from the cluster"
 const CONNECTED: &str = "established TCP streaming connection with remote peer";
 
 async fn remove(cluster: &Cluster, at: u64, id: u64) -> MemberRemoveResponse {
-    cluster.call(at, "Cluster/MemberRemove", MemberRemoveRequest { id }).await.unwrap()
+    cluster
+        .call(at, "Cluster/MemberRemove", MemberRemoveRequest { id })
+        .await
+        .unwrap()
 }
 
 #[tokio::test]
@@ -28,7 +31,10 @@ async fn new_member_without_token_joins_after_failed_attempts() {
     cluster.put(1, "key".to_owned()).await;
 
     cluster.name = "etcd-cluster";
-    let secret = std::mem::replace(&mut cluster.secret, "a wrong secret that the other members do not share");
+    let secret = std::mem::replace(
+        &mut cluster.secret,
+        "a wrong secret that the other members do not share",
+    );
     cluster.spawn_until_logged(4, "existing", "the peer secrets differ");
     cluster.kill(4);
     (cluster.secret, cluster.certificates) = (secret, issued(&foreign));
@@ -39,7 +45,10 @@ async fn new_member_without_token_joins_after_failed_attempts() {
 
     let added = cluster.add(2, 4).await;
     assert!(cluster.value(4, "key".to_owned()).await.is_some());
-    assert_eq!(cluster.identity(4).await, (cluster.identity(1).await.0, added));
+    assert_eq!(
+        cluster.identity(4).await,
+        (cluster.identity(1).await.0, added)
+    );
 }
 
 #[tokio::test]
@@ -56,7 +65,11 @@ async fn directory_of_failed_join_of_released_version_joins() {
 async fn remove_and_replace_member(engine: &str) {
     let mut cluster = Cluster::start(engine).await;
     let (_, old) = cluster.identity(3).await;
-    assert_eq!(remove(&cluster, 3, old).await.members.len(), 2, "a member can remove itself");
+    assert_eq!(
+        remove(&cluster, 3, old).await.members.len(),
+        2,
+        "a member can remove itself"
+    );
     assert_eq!(cluster.exit_code(3).await, Some(0));
     let new = cluster.add(1, 3).await;
     assert_ne!(new, old);

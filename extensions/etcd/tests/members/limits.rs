@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use quorate_etcd::wire::{
-    AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse, LeaseGrantRequest,
-    LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse, PutRequest, PutResponse, RangeRequest,
-    RangeResponse, StatusRequest, StatusResponse,
+    AlarmRequest, AlarmResponse, AlarmType, CompactionRequest, CompactionResponse,
+    LeaseGrantRequest, LeaseGrantResponse, LeaseLeasesRequest, LeaseLeasesResponse, PutRequest,
+    PutResponse, RangeRequest, RangeResponse, StatusRequest, StatusResponse,
 };
 use tests::wait::eventually;
 use tokio::time::{Instant, sleep};
@@ -18,14 +18,24 @@ use super::processes::Cluster;
 const QUOTA_BYTES: i64 = 2 << 20;
 
 async fn status(cluster: &Cluster, id: u64) -> StatusResponse {
-    cluster.call(id, "Maintenance/Status", StatusRequest {}).await.unwrap()
+    cluster
+        .call(id, "Maintenance/Status", StatusRequest {})
+        .await
+        .unwrap()
 }
 
 /// Overwrites a key until member `id` refuses the write.
 async fn fill(cluster: &Cluster, id: u64) -> Status {
-    let put = PutRequest { key: "key".into(), value: vec![0; 50_000].into(), ..PutRequest::default() };
+    let put = PutRequest {
+        key: "key".into(),
+        value: vec![0; 50_000].into(),
+        ..PutRequest::default()
+    };
     for _ in 0..100 {
-        if let Err(status) = cluster.call::<_, PutResponse>(id, "KV/Put", put.clone()).await {
+        if let Err(status) = cluster
+            .call::<_, PutResponse>(id, "KV/Put", put.clone())
+            .await
+        {
             return status;
         }
     }
@@ -38,28 +48,71 @@ async fn lowest_quota_stops_writes_at_all_members_until_compaction() {
     (1..=2).for_each(|id| cluster.spawn(id, "new"));
     cluster.flags.push("--quota-backend-bytes=2Mi");
     cluster.spawn(3, "new");
-    eventually("the quota", async || status(&cluster, 1).await.db_size_quota == QUOTA_BYTES).await;
+    eventually("the quota", async || {
+        status(&cluster, 1).await.db_size_quota == QUOTA_BYTES
+    })
+    .await;
     assert!(status(&cluster, 1).await.db_size > 0);
 
     for refused in join_all((0..12).map(|writer| fill(&cluster, 1 + writer % 3))).await {
-        let expected = (Code::ResourceExhausted, "etcdserver: mvcc: database space exceeded");
+        let expected = (
+            Code::ResourceExhausted,
+            "etcdserver: mvcc: database space exceeded",
+        );
         assert_eq!((refused.code(), refused.message()), expected);
     }
     let smallest = status(&cluster, 3).await.header.unwrap().member_id;
-    let listed: AlarmResponse = cluster.call(1, "Maintenance/Alarm", AlarmRequest::default()).await.unwrap();
-    let listed: Vec<_> = listed.alarms.iter().map(|alarm| (alarm.member_id, alarm.alarm())).collect();
+    let listed: AlarmResponse = cluster
+        .call(1, "Maintenance/Alarm", AlarmRequest::default())
+        .await
+        .unwrap();
+    let listed: Vec<_> = listed
+        .alarms
+        .iter()
+        .map(|alarm| (alarm.member_id, alarm.alarm()))
+        .collect();
     assert_eq!(listed, [(smallest, AlarmType::Nospace)]);
     let full = status(&cluster, 1).await;
-    assert!((QUOTA_BYTES - 60_000..=QUOTA_BYTES).contains(&full.db_size), "{full:?}");
-    assert!(full.errors.iter().any(|error| error.contains("alarm:NOSPACE")), "{full:?}");
-    assert!(cluster.get(1, "/health").await.contains(r#""reason":"ALARM NOSPACE""#));
-    for path in ["/health?exclude=NOSPACE&serializable=true", "/readyz?exclude=linearizable_read"] {
-        assert!(cluster.get(1, path).await.starts_with("HTTP/1.1 200"), "{path}");
+    assert!(
+        (QUOTA_BYTES - 60_000..=QUOTA_BYTES).contains(&full.db_size),
+        "{full:?}"
+    );
+    assert!(
+        full.errors
+            .iter()
+            .any(|error| error.contains("alarm:NOSPACE")),
+        "{full:?}"
+    );
+    assert!(
+        cluster
+            .get(1, "/health")
+            .await
+            .contains(r#""reason":"ALARM NOSPACE""#)
+    );
+    for path in [
+        "/health?exclude=NOSPACE&serializable=true",
+        "/readyz?exclude=linearizable_read",
+    ] {
+        assert!(
+            cluster.get(1, path).await.starts_with("HTTP/1.1 200"),
+            "{path}"
+        );
     }
-    assert!(value(&cluster.metrics(1).await, r#"quorate_problems{kind="other""#) > Some(0.0));
+    assert!(
+        value(
+            &cluster.metrics(1).await,
+            r#"quorate_problems{kind="other""#
+        ) > Some(0.0)
+    );
 
-    let compact = CompactionRequest { revision: full.header.unwrap().revision, physical: false };
-    cluster.call::<_, CompactionResponse>(1, "KV/Compact", compact).await.unwrap();
+    let compact = CompactionRequest {
+        revision: full.header.unwrap().revision,
+        physical: false,
+    };
+    cluster
+        .call::<_, CompactionResponse>(1, "KV/Compact", compact)
+        .await
+        .unwrap();
     cluster.put(2, "key".to_owned()).await;
 }
 
@@ -68,7 +121,10 @@ async fn lease_across_leader_change_does_not_end_early() {
     let mut cluster = Cluster::start("raft").await;
     let (first, sent_at) = (status(&cluster, 1).await, Instant::now());
     let grant = LeaseGrantRequest { ttl: 3, id: 0 };
-    cluster.call::<_, LeaseGrantResponse>(1, "Lease/LeaseGrant", grant).await.unwrap();
+    cluster
+        .call::<_, LeaseGrantResponse>(1, "Lease/LeaseGrant", grant)
+        .await
+        .unwrap();
     let mut survivor = 1;
     for id in 1..=3 {
         if status(&cluster, id).await.header.unwrap().member_id == first.leader {
@@ -77,8 +133,11 @@ async fn lease_across_leader_change_does_not_end_early() {
         }
     }
     let has_ended = async || {
-        let listed =
-            cluster.call::<_, LeaseLeasesResponse>(survivor, "Lease/LeaseLeases", LeaseLeasesRequest {});
+        let listed = cluster.call::<_, LeaseLeasesResponse>(
+            survivor,
+            "Lease/LeaseLeases",
+            LeaseLeasesRequest {},
+        );
         listed.await.unwrap().leases.is_empty()
     };
     eventually("the end of the lease", has_ended).await;
@@ -93,8 +152,15 @@ async fn token_in_use_outlives_its_ttl_and_idle_token_expires() {
     (1..=3).for_each(|id| cluster.spawn(id, "new"));
     cluster.enable_auth([1, 1, 1]).await;
     let read = async |cluster: &Cluster, id| {
-        let range = RangeRequest { key: "key".into(), serializable: true, ..RangeRequest::default() };
-        cluster.call::<_, RangeResponse>(id, "KV/Range", range).await.map_err(|status| status.code())
+        let range = RangeRequest {
+            key: "key".into(),
+            serializable: true,
+            ..RangeRequest::default()
+        };
+        cluster
+            .call::<_, RangeResponse>(id, "KV/Range", range)
+            .await
+            .map_err(|status| status.code())
     };
     cluster.log_in().await;
     let idle = cluster.token.take();
@@ -104,7 +170,10 @@ async fn token_in_use_outlives_its_ttl_and_idle_token_expires() {
         let sent_at = Instant::now();
         if read(&cluster, 2).await.is_err() {
             // On a loaded machine, the pause between 2 uses may approach the TTL.
-            assert!(used_at.elapsed() > TTL / 2, "the token expired while in use");
+            assert!(
+                used_at.elapsed() > TTL / 2,
+                "the token expired while in use"
+            );
             cluster.log_in().await;
             logged_in_at = Instant::now();
         }

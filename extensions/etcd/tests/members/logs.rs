@@ -14,15 +14,40 @@ fn json_log_by_flag_or_variable_has_warnings_and_errors() {
     let (directory, [client, peer]) = (tempfile::tempdir().unwrap(), free_ports());
     for (flag, variable) in [("--log-format=json", ""), ("--log-format=", "json")] {
         let mut command = Command::new(PROGRAM);
-        command.args([flag, "--name=a\nb", "--max-wals=1", "--peer-secret-file=missing"]);
+        command.args([
+            flag,
+            "--name=a\nb",
+            "--max-wals=1",
+            "--peer-secret-file=missing",
+        ]);
         command.arg(format!("--listen-client-urls=127.0.0.1:{client}"));
         command.arg(format!("--listen-peer-urls=127.0.0.1:{peer}"));
-        command.env("QUORATE_LOG_FORMAT", variable).env("RUST_LOG", "verbose").current_dir(directory.path());
+        command
+            .env("QUORATE_LOG_FORMAT", variable)
+            .env("RUST_LOG", "verbose")
+            .current_dir(directory.path());
         let log = String::from_utf8(run_to_end(&mut command).stderr).unwrap();
-        let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
-        for (level, start) in [("ERROR", "RUST_LOG is"), ("WARN", "--max-wals"), ("ERROR", "member a\nb: ")] {
-            let matches = |line: &Value| line["fields"]["message"].as_str().unwrap().starts_with(start);
-            assert!(lines.iter().any(|line| line["level"] == level && matches(line)), "{start}: {log}");
+        let lines: Vec<Value> = log
+            .lines()
+            .map(|line| serde_json::from_str(line).expect(line))
+            .collect();
+        for (level, start) in [
+            ("ERROR", "RUST_LOG is"),
+            ("WARN", "--max-wals"),
+            ("ERROR", "member a\nb: "),
+        ] {
+            let matches = |line: &Value| {
+                line["fields"]["message"]
+                    .as_str()
+                    .unwrap()
+                    .starts_with(start)
+            };
+            assert!(
+                lines
+                    .iter()
+                    .any(|line| line["level"] == level && matches(line)),
+                "{start}: {log}"
+            );
         }
     }
 }

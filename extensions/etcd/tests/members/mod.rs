@@ -11,8 +11,8 @@ mod snapshots;
 
 use quorate_etcd::wire::watch_request::RequestUnion;
 use quorate_etcd::wire::{
-    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, PutRequest, PutResponse,
-    WatchCreateRequest, WatchRequest,
+    MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse, PutRequest,
+    PutResponse, WatchCreateRequest, WatchRequest,
 };
 use tests::wait::eventually;
 use tonic::Code;
@@ -23,8 +23,14 @@ use tests::authority::Authority;
 /// Returns a request to watch all keys from the next revision on.
 fn everything() -> WatchRequest {
     let (key, range_end) = (b"\0"[..].into(), b"\0"[..].into());
-    let create = WatchCreateRequest { key, range_end, ..WatchCreateRequest::default() };
-    WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
+    let create = WatchCreateRequest {
+        key,
+        range_end,
+        ..WatchCreateRequest::default()
+    };
+    WatchRequest {
+        request_union: Some(RequestUnion::CreateRequest(create)),
+    }
 }
 
 /// `tests/nemesis` checks watches while members fail.
@@ -38,7 +44,10 @@ async fn watch_at_terminated_member_ends_with_server_stopped() {
     assert_eq!(event.kv.unwrap().mod_revision, revision);
     cluster.process(1).signal("-TERM");
     let end = watch.message().await.unwrap_err();
-    assert_eq!((end.code(), end.message()), (Code::Unavailable, "etcdserver: server stopped"));
+    assert_eq!(
+        (end.code(), end.message()),
+        (Code::Unavailable, "etcdserver: server stopped")
+    );
 }
 
 #[tokio::test]
@@ -53,7 +62,12 @@ async fn assert_member_3_is_rejected(cluster: &mut Cluster) {
     cluster.spawn(3, "new");
     cluster.value(1, "none".to_owned()).await;
     for _ in 0..20 {
-        assert!(cluster.metrics(3).await.contains("\netcd_server_has_leader 0\n"));
+        assert!(
+            cluster
+                .metrics(3)
+                .await
+                .contains("\netcd_server_has_leader 0\n")
+        );
         tokio::time::sleep(std::time::Duration::from_millis(100)).await;
     }
     cluster.kill(3);
@@ -71,7 +85,10 @@ async fn peer_tls_with_wrong_authority_or_host_is_rejected() {
     (1..=3).for_each(|id| cluster.spawn(id, "new"));
     cluster.put(3, "key".to_owned()).await;
     cluster.kill(3);
-    for invalid in [issued(&foreign, "127.0.0.1"), issued(&trusted, "elsewhere.example")] {
+    for invalid in [
+        issued(&foreign, "127.0.0.1"),
+        issued(&trusted, "elsewhere.example"),
+    ] {
         cluster.certificates = invalid;
         assert_member_3_is_rejected(&mut cluster).await;
     }
@@ -93,11 +110,23 @@ async fn added_member_catches_up_and_becomes_voter() {
     let mut cluster = Cluster::start("raft").await;
     cluster.put(1, "key".to_owned()).await;
     let peer_urls = vec![cluster.peer_url(4)];
-    let add = MemberAddRequest { peer_urls: peer_urls.clone(), is_learner: false };
-    let added: MemberAddResponse = cluster.call(1, "Cluster/MemberAdd", add.clone()).await.unwrap();
+    let add = MemberAddRequest {
+        peer_urls: peer_urls.clone(),
+        is_learner: false,
+    };
+    let added: MemberAddResponse = cluster
+        .call(1, "Cluster/MemberAdd", add.clone())
+        .await
+        .unwrap();
     let member = added.member.unwrap();
-    assert_eq!((member.peer_urls, &*member.name, added.members.len()), (peer_urls, "", 4));
-    let again = cluster.call::<_, MemberAddResponse>(2, "Cluster/MemberAdd", add).await.unwrap_err();
+    assert_eq!(
+        (member.peer_urls, &*member.name, added.members.len()),
+        (peer_urls, "", 4)
+    );
+    let again = cluster
+        .call::<_, MemberAddResponse>(2, "Cluster/MemberAdd", add)
+        .await
+        .unwrap_err();
     assert_eq!(again.message(), "etcdserver: Peer URLs already exists");
 
     cluster.start_member(4, "existing").await;
@@ -105,8 +134,15 @@ async fn added_member_catches_up_and_becomes_voter() {
     eventually("the promotion", async || {
         let list = MemberListRequest { linearizable: true };
         let list: MemberListResponse = cluster.call(4, "Cluster/MemberList", list).await.unwrap();
-        let fourth = list.members.iter().find(|listed| listed.id == member.id).unwrap();
-        assert_eq!((&*fourth.name, &fourth.client_urls), ("n4", &vec![cluster.client_url(4)]));
+        let fourth = list
+            .members
+            .iter()
+            .find(|listed| listed.id == member.id)
+            .unwrap();
+        assert_eq!(
+            (&*fourth.name, &fourth.client_urls),
+            ("n4", &vec![cluster.client_url(4)])
+        );
         !fourth.is_learner
     })
     .await;
@@ -117,8 +153,14 @@ async fn token_is_valid_at_every_member_across_restarts() {
     let mut cluster = Cluster::start("raft").await;
     cluster.enable_auth([1, 2, 3]).await;
     for id in 1..=3 {
-        let put = PutRequest { key: "key".into(), ..PutRequest::default() };
-        let refused = cluster.call::<_, PutResponse>(id, "KV/Put", put).await.unwrap_err();
+        let put = PutRequest {
+            key: "key".into(),
+            ..PutRequest::default()
+        };
+        let refused = cluster
+            .call::<_, PutResponse>(id, "KV/Put", put)
+            .await
+            .unwrap_err();
         assert_eq!(refused.message(), "etcdserver: user name is empty", "{id}");
     }
 

@@ -7,10 +7,11 @@ use std::process::{Command, Stdio};
 
 use prost::Message;
 use quorate_etcd::wire::{
-    AuthEnableRequest, AuthEnableResponse, AuthUserAddRequest, AuthUserAddResponse, AuthUserGrantRoleRequest,
-    AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse, KeyValue, MemberAddRequest,
-    MemberAddResponse, MemberListRequest, MemberListResponse, PutRequest, PutResponse, RangeRequest,
-    RangeResponse, SnapshotRequest, SnapshotResponse, WatchRequest, WatchResponse,
+    AuthEnableRequest, AuthEnableResponse, AuthUserAddRequest, AuthUserAddResponse,
+    AuthUserGrantRoleRequest, AuthUserGrantRoleResponse, AuthenticateRequest, AuthenticateResponse,
+    KeyValue, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
+    PutRequest, PutResponse, RangeRequest, RangeResponse, SnapshotRequest, SnapshotResponse,
+    WatchRequest, WatchResponse,
 };
 use tests::http;
 use tests::process::output_of;
@@ -82,7 +83,11 @@ impl Cluster {
     }
 
     pub(crate) fn peer_url(&self, id: u64) -> String {
-        let scheme = if self.certificates.is_some() { "https" } else { "http" };
+        let scheme = if self.certificates.is_some() {
+            "https"
+        } else {
+            "http"
+        };
         format!("{scheme}://{}", self.address(id, "peer"))
     }
 
@@ -95,19 +100,30 @@ impl Cluster {
     /// Starts a member, and waits until it has logged `text`.
     pub(crate) fn spawn_until_logged(&mut self, id: u64, state: &str, text: &str) {
         let mut command = Command::new(PROGRAM);
-        self.add_flags(&mut command, id, state).env_remove("RUST_LOG");
+        self.add_flags(&mut command, id, state)
+            .env_remove("RUST_LOG");
         self.launch(id, &mut command).wait_for_log(text);
     }
 
     /// Waits until a member exits, and returns its exit code. Meanwhile the runtime closes
     /// connections that the member waits for.
     pub(crate) async fn exit_code(&self, id: u64) -> Option<i32> {
-        eventually("the member to exit", async || self.process(id).exit_status()).await.code()
+        eventually("the member to exit", async || {
+            self.process(id).exit_status()
+        })
+        .await
+        .code()
     }
 
     /// Returns the linearizable member list of a member.
     pub(crate) async fn list(&self, id: u64) -> MemberListResponse {
-        self.call(id, "Cluster/MemberList", MemberListRequest { linearizable: true }).await.unwrap()
+        self.call(
+            id,
+            "Cluster/MemberList",
+            MemberListRequest { linearizable: true },
+        )
+        .await
+        .unwrap()
     }
 
     /// Returns the cluster ID and the member ID that a member reports.
@@ -118,15 +134,24 @@ impl Cluster {
 
     /// Asks the member `at` to add the member `id`, and returns the new member ID.
     pub(crate) async fn add(&self, at: u64, id: u64) -> u64 {
-        let add = MemberAddRequest { peer_urls: vec![self.peer_url(id)], is_learner: false };
-        self.call::<_, MemberAddResponse>(at, "Cluster/MemberAdd", add).await.unwrap().member.unwrap().id
+        let add = MemberAddRequest {
+            peer_urls: vec![self.peer_url(id)],
+            is_learner: false,
+        };
+        self.call::<_, MemberAddResponse>(at, "Cluster/MemberAdd", add)
+            .await
+            .unwrap()
+            .member
+            .unwrap()
+            .id
     }
 
     /// Waits until the member `at` lists `count` members, all of them voters.
     pub(crate) async fn wait_for_voters(&self, at: u64, count: usize) {
         eventually("the voters", async || {
             let members = self.list(at).await.members;
-            let is_complete = members.len() == count && members.iter().all(|member| !member.is_learner);
+            let is_complete =
+                members.len() == count && members.iter().all(|member| !member.is_learner);
             if is_complete { Ok(()) } else { Err(members) }
         })
         .await;
@@ -134,22 +159,33 @@ impl Cluster {
 
     /// Runs `restore` for a member. On failure, returns the program's standard error.
     pub(crate) fn restore(&self, id: u64, file: &Path) -> Result<(), String> {
-        output_of(self.add_flags(Command::new(PROGRAM).arg("restore").arg(file), id, "new")).map(drop)
+        output_of(self.add_flags(Command::new(PROGRAM).arg("restore").arg(file), id, "new"))
+            .map(drop)
     }
 
     fn add_flags<'a>(&self, command: &'a mut Command, id: u64, state: &str) -> &'a mut Command {
         let listed = (1..=id.max(3)).map(|id| format!("n{id}={}", self.peer_url(id)));
         let own = "--name n{id} --data-dir {data} --listen-client-urls=http://{host}:{client} --listen-metrics-urls=http://{host}:{metrics}";
-        command.args(own.split(' ').map(|word| self.expand(id, word))).args(["--engine", &self.engine]);
+        command
+            .args(own.split(' ').map(|word| self.expand(id, word)))
+            .args(["--engine", &self.engine]);
         command.arg(format!("--listen-peer-urls={}", self.peer_url(id)));
-        command.arg(format!("--initial-cluster={}", listed.collect::<Vec<_>>().join(",")));
+        command.arg(format!(
+            "--initial-cluster={}",
+            listed.collect::<Vec<_>>().join(",")
+        ));
         command.arg(format!("--initial-cluster-state={state}"));
         command.arg(format!("--initial-cluster-token={}", self.name));
-        command.arg("--peer-secret-file").arg(self.write_file(&format!("n{id}.secret"), self.secret));
+        command
+            .arg("--peer-secret-file")
+            .arg(self.write_file(&format!("n{id}.secret"), self.secret));
         let flags = ["peer-trusted-ca-file", "peer-cert-file", "peer-key-file"];
         for (flag, content) in flags.iter().zip(self.certificates.iter().flatten()) {
             let file = self.write_file(&format!("n{id}.{flag}"), content);
-            command.arg(format!("--{flag}")).arg(file).arg("--peer-client-cert-auth=true");
+            command
+                .arg(format!("--{flag}"))
+                .arg(file)
+                .arg("--peer-client-cert-auth=true");
         }
         command.args(&self.flags).stdin(Stdio::null())
     }
@@ -179,16 +215,24 @@ impl Cluster {
 
     async fn client(&self, id: u64) -> Result<Grpc<Channel>, Status> {
         let endpoint = Endpoint::from_shared(self.client_url(id)).unwrap();
-        let channel = endpoint.connect().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        let channel = endpoint
+            .connect()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         let mut client = Grpc::new(channel);
-        client.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
+        client
+            .ready()
+            .await
+            .map_err(|error| Status::unavailable(error.to_string()))?;
         Ok(client)
     }
 
     fn with_token<Q>(&self, request: Q) -> Request<Q> {
         let mut request = Request::new(request);
         if let Some(token) = &self.token {
-            request.metadata_mut().insert("token", token.parse().unwrap());
+            request
+                .metadata_mut()
+                .insert("token", token.parse().unwrap());
         }
         request
     }
@@ -197,8 +241,10 @@ impl Cluster {
     pub(crate) async fn snapshot(&self, id: u64) -> Result<Vec<u8>, Status> {
         let path = PathAndQuery::from_static("/etcdserverpb.Maintenance/Snapshot");
         let (mut client, request) = (self.client(id).await?, self.with_token(SnapshotRequest {}));
-        let mut chunks: Streaming<SnapshotResponse> =
-            client.server_streaming(request, path, ProstCodec::default()).await?.into_inner();
+        let mut chunks: Streaming<SnapshotResponse> = client
+            .server_streaming(request, path, ProstCodec::default())
+            .await?
+            .into_inner();
         let mut file = Vec::new();
         while let Some(chunk) = chunks.message().await? {
             file.extend_from_slice(&chunk.blob);
@@ -207,7 +253,12 @@ impl Cluster {
     }
 
     /// Calls a unary method, and retries while the member is unavailable, as clients do.
-    pub(crate) async fn call<Q, A>(&self, id: u64, method: &'static str, request: Q) -> Result<A, Status>
+    pub(crate) async fn call<Q, A>(
+        &self,
+        id: u64,
+        method: &'static str,
+        request: Q,
+    ) -> Result<A, Status>
     where
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
@@ -216,7 +267,13 @@ impl Cluster {
         eventually(method, async || {
             let response = match self.client(id).await {
                 Ok(mut client) => {
-                    client.unary(self.with_token(request.clone()), path.clone(), ProstCodec::default()).await
+                    client
+                        .unary(
+                            self.with_token(request.clone()),
+                            path.clone(),
+                            ProstCodec::default(),
+                        )
+                        .await
                 }
                 Err(status) => Err(status),
             };
@@ -231,29 +288,52 @@ impl Cluster {
     /// Adds the user `root`, grants it its role and enables authentication. The array names the member for each of the 3 steps.
     pub(crate) async fn enable_auth(&self, [adds, grants, enables]: [u64; 3]) {
         let root = || "root".to_owned();
-        let add = AuthUserAddRequest { name: root(), password: "secret".to_owned(), options: None };
-        self.call::<_, AuthUserAddResponse>(adds, "Auth/UserAdd", add).await.unwrap();
-        let grant = AuthUserGrantRoleRequest { user: root(), role: root() };
-        self.call::<_, AuthUserGrantRoleResponse>(grants, "Auth/UserGrantRole", grant).await.unwrap();
-        self.call::<_, AuthEnableResponse>(enables, "Auth/AuthEnable", AuthEnableRequest {}).await.unwrap();
+        let add = AuthUserAddRequest {
+            name: root(),
+            password: "secret".to_owned(),
+            options: None,
+        };
+        self.call::<_, AuthUserAddResponse>(adds, "Auth/UserAdd", add)
+            .await
+            .unwrap();
+        let grant = AuthUserGrantRoleRequest {
+            user: root(),
+            role: root(),
+        };
+        self.call::<_, AuthUserGrantRoleResponse>(grants, "Auth/UserGrantRole", grant)
+            .await
+            .unwrap();
+        self.call::<_, AuthEnableResponse>(enables, "Auth/AuthEnable", AuthEnableRequest {})
+            .await
+            .unwrap();
     }
 
     /// Logs in as `root` at member 1. All further calls carry the token.
     pub(crate) async fn log_in(&mut self) {
-        let log_in = AuthenticateRequest { name: "root".to_owned(), password: "secret".to_owned() };
-        let response: AuthenticateResponse = self.call(1, "Auth/Authenticate", log_in).await.unwrap();
+        let log_in = AuthenticateRequest {
+            name: "root".to_owned(),
+            password: "secret".to_owned(),
+        };
+        let response: AuthenticateResponse =
+            self.call(1, "Auth/Authenticate", log_in).await.unwrap();
         self.token = Some(response.token);
     }
 
     /// Puts a key and returns the new revision.
     pub(crate) async fn put(&self, id: u64, key: String) -> i64 {
-        let put = PutRequest { key: key.into(), ..PutRequest::default() };
+        let put = PutRequest {
+            key: key.into(),
+            ..PutRequest::default()
+        };
         let response: PutResponse = self.call(id, "KV/Put", put).await.unwrap();
         response.header.unwrap().revision
     }
 
     pub(crate) async fn value(&self, id: u64, key: String) -> Option<KeyValue> {
-        let range = RangeRequest { key: key.into(), ..RangeRequest::default() };
+        let range = RangeRequest {
+            key: key.into(),
+            ..RangeRequest::default()
+        };
         let mut response: RangeResponse = self.call(id, "KV/Range", range).await.unwrap();
         response.kvs.pop()
     }
@@ -261,7 +341,12 @@ impl Cluster {
     pub(crate) async fn watch(&self, id: u64, request: WatchRequest) -> Streaming<WatchResponse> {
         let requests = Request::new(futures::stream::iter([request]));
         let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-        let responses = self.client(id).await.unwrap().streaming(requests, path, ProstCodec::default()).await;
+        let responses = self
+            .client(id)
+            .await
+            .unwrap()
+            .streaming(requests, path, ProstCodec::default())
+            .await;
         responses.unwrap().into_inner()
     }
 }

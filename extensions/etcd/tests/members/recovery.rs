@@ -8,7 +8,14 @@ use super::processes::Cluster;
 /// Replaces a member's data directory by a copy.
 fn replace_by_copy(cluster: &Cluster, id: u64) {
     let (data, copy) = (cluster.data(id), cluster.data(id).with_extension("copy"));
-    assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
+    assert!(
+        Command::new("cp")
+            .arg("-a")
+            .args([&data, &copy])
+            .status()
+            .unwrap()
+            .success()
+    );
     fs::remove_dir_all(&data).unwrap();
     fs::rename(copy, data).unwrap();
 }
@@ -21,10 +28,21 @@ async fn force_new_cluster(engine: &str) -> Cluster {
     (1..=3).for_each(|id| cluster.kill(id));
     cluster.flags = vec!["--force-new-cluster"];
     cluster.start_member(1, "new").await;
-    assert_eq!(cluster.value(1, "key".to_owned()).await.unwrap().mod_revision, revision, "{engine}");
+    assert_eq!(
+        cluster
+            .value(1, "key".to_owned())
+            .await
+            .unwrap()
+            .mod_revision,
+        revision,
+        "{engine}"
+    );
     let members = cluster.list(1).await.members;
     assert_eq!(
-        members.iter().map(|member| (member.id, &*member.name)).collect::<Vec<_>>(),
+        members
+            .iter()
+            .map(|member| (member.id, &*member.name))
+            .collect::<Vec<_>>(),
         [(member_id, "n1")]
     );
     assert_eq!(cluster.put(1, "later".to_owned()).await, revision + 1);
@@ -88,8 +106,12 @@ async fn damaged_member_of_changed_cluster_rejoins_only_with_flag() {
         cluster.wait_for_voters(id, 4).await;
         let identity = cluster.identity(id).await;
         cluster.kill(id);
-        let files = fs::read_dir(cluster.data(id).join("log")).unwrap().map(|file| file.unwrap().path());
-        for segment in files.filter(|file| file.extension().is_some_and(|extension| extension == "wal")) {
+        let files = fs::read_dir(cluster.data(id).join("log"))
+            .unwrap()
+            .map(|file| file.unwrap().path());
+        for segment in
+            files.filter(|file| file.extension().is_some_and(|extension| extension == "wal"))
+        {
             fs::write(segment, [7; 8192]).unwrap();
         }
         cluster.flags.clear();
@@ -108,8 +130,18 @@ async fn forced_cluster_with_wal_directory_keeps_data_there() {
     let (disk, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::start("raft").await);
     cluster.put(1, "key".to_owned()).await;
     (1..=3).for_each(|id| cluster.kill(id));
-    assert!(Command::new("mv").arg(cluster.data(1).join("log")).arg(disk.path()).status().unwrap().success());
-    cluster.flags = vec!["--force-new-cluster", format!("--wal-dir={}", disk.path().display()).leak()];
+    assert!(
+        Command::new("mv")
+            .arg(cluster.data(1).join("log"))
+            .arg(disk.path())
+            .status()
+            .unwrap()
+            .success()
+    );
+    cluster.flags = vec![
+        "--force-new-cluster",
+        format!("--wal-dir={}", disk.path().display()).leak(),
+    ];
     cluster.start_member(1, "new").await;
     assert!(cluster.value(1, "key".to_owned()).await.is_some());
     assert!(disk.path().join("log.old").exists() && !cluster.data(1).join("log").exists());

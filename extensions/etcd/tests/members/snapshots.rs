@@ -3,8 +3,8 @@
 use std::fs;
 
 use quorate_etcd::wire::{
-    CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse, LeaseRevokeRequest,
-    LeaseRevokeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
+    CompactionRequest, CompactionResponse, LeaseGrantRequest, LeaseGrantResponse,
+    LeaseRevokeRequest, LeaseRevokeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
 use tempfile::TempDir;
 use tonic::Code;
@@ -20,27 +20,55 @@ async fn fill(cluster: &Cluster) -> (i64, i64) {
     for key in ["a", "b", "a"] {
         compacted = cluster.put(1, key.to_owned()).await;
     }
-    let compact = CompactionRequest { revision: compacted, physical: false };
-    cluster.call::<_, CompactionResponse>(1, "KV/Compact", compact).await.unwrap();
-    let grant = LeaseGrantRequest { ttl: 600, id: LEASE };
-    cluster.call::<_, LeaseGrantResponse>(1, "Lease/LeaseGrant", grant).await.unwrap();
+    let compact = CompactionRequest {
+        revision: compacted,
+        physical: false,
+    };
+    cluster
+        .call::<_, CompactionResponse>(1, "KV/Compact", compact)
+        .await
+        .unwrap();
+    let grant = LeaseGrantRequest {
+        ttl: 600,
+        id: LEASE,
+    };
+    cluster
+        .call::<_, LeaseGrantResponse>(1, "Lease/LeaseGrant", grant)
+        .await
+        .unwrap();
     let value = vec![1; 700_000].into();
-    let put = PutRequest { key: "leased".into(), value, lease: LEASE, ..PutRequest::default() };
-    cluster.call::<_, PutResponse>(1, "KV/Put", put).await.unwrap();
+    let put = PutRequest {
+        key: "leased".into(),
+        value,
+        lease: LEASE,
+        ..PutRequest::default()
+    };
+    cluster
+        .call::<_, PutResponse>(1, "KV/Put", put)
+        .await
+        .unwrap();
     let newest = cluster.put(1, "b".to_owned()).await;
     cluster.enable_auth([1; 3]).await;
     (compacted, newest)
 }
 
 fn everything_at(revision: i64) -> RangeRequest {
-    RangeRequest { key: "\0".into(), range_end: "\0".into(), revision, ..RangeRequest::default() }
+    RangeRequest {
+        key: "\0".into(),
+        range_end: "\0".into(),
+        revision,
+        ..RangeRequest::default()
+    }
 }
 
 #[tokio::test]
 async fn restore_on_any_engine_keeps_history_leases_and_users() {
     let mut old = Cluster::start("raft").await;
     let (compacted, newest) = fill(&old).await;
-    assert!(old.snapshot(2).await.is_err(), "only an administrator gets a snapshot");
+    assert!(
+        old.snapshot(2).await.is_err(),
+        "only an administrator gets a snapshot"
+    );
     old.log_in().await;
     let directory = TempDir::new().unwrap();
     let file = directory.path().join("backup.db");
@@ -57,25 +85,44 @@ async fn restore_on_any_engine_keeps_history_leases_and_users() {
             new.restore(id, &file).unwrap();
             new.spawn(id, "new");
         }
-        let refused = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(0)).await.unwrap_err();
+        let refused = new
+            .call::<_, RangeResponse>(1, "KV/Range", everything_at(0))
+            .await
+            .unwrap_err();
         assert_eq!(refused.message(), "etcdserver: user name is empty");
         assert_eq!(new.modes(1), OWNER_ONLY_MODES);
         new.token = token_of_last_copy;
-        let refused = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(0)).await.unwrap_err();
+        let refused = new
+            .call::<_, RangeResponse>(1, "KV/Range", everything_at(0))
+            .await
+            .unwrap_err();
         assert_eq!(refused.code(), Code::Unauthenticated, "{engine}");
         // All members accept the token from member 1, so they have the same signing key.
         new.log_in().await;
         token_of_last_copy = new.token.clone();
         for (id, revision) in (1..=3).zip(compacted..=newest) {
-            let original: RangeResponse = old.call(1, "KV/Range", everything_at(revision)).await.unwrap();
-            let restored: RangeResponse = new.call(id, "KV/Range", everything_at(revision)).await.unwrap();
-            assert!(restored.kvs == original.kvs, "{engine}: revision {revision}");
+            let original: RangeResponse = old
+                .call(1, "KV/Range", everything_at(revision))
+                .await
+                .unwrap();
+            let restored: RangeResponse = new
+                .call(id, "KV/Range", everything_at(revision))
+                .await
+                .unwrap();
+            assert!(
+                restored.kvs == original.kvs,
+                "{engine}: revision {revision}"
+            );
         }
-        let gone = new.call::<_, RangeResponse>(1, "KV/Range", everything_at(compacted - 1)).await;
+        let gone = new
+            .call::<_, RangeResponse>(1, "KV/Range", everything_at(compacted - 1))
+            .await;
         assert_eq!(gone.unwrap_err().code(), Code::OutOfRange);
         assert!(new.put(2, "c".to_owned()).await > newest);
         let revoke = LeaseRevokeRequest { id: LEASE };
-        new.call::<_, LeaseRevokeResponse>(3, "Lease/LeaseRevoke", revoke).await.unwrap();
+        new.call::<_, LeaseRevokeResponse>(3, "Lease/LeaseRevoke", revoke)
+            .await
+            .unwrap();
         assert_eq!(new.value(1, "leased".to_owned()).await, None);
     }
 }
@@ -87,7 +134,10 @@ fn restore_invalid_file_fails_and_leaves_no_directory() {
     fs::write(&file, "not a snapshot").unwrap();
     for _ in 0..2 {
         let error = cluster.restore(1, &file).unwrap_err();
-        assert!(error.contains("notes.txt: it is not a snapshot of etcd or quorate-etcd; give"), "{error}");
+        assert!(
+            error.contains("notes.txt: it is not a snapshot of etcd or quorate-etcd; give"),
+            "{error}"
+        );
         assert!(!cluster.data(1).exists());
     }
 }
@@ -95,7 +145,10 @@ fn restore_invalid_file_fails_and_leaves_no_directory() {
 #[tokio::test]
 async fn snapshot_without_majority_restores_with_same_token_and_bump() {
     let mut cluster = Cluster::start("raft").await;
-    let (compacted, revision) = (cluster.put(1, "a".to_owned()).await, cluster.put(1, "a".to_owned()).await);
+    let (compacted, revision) = (
+        cluster.put(1, "a".to_owned()).await,
+        cluster.put(1, "a".to_owned()).await,
+    );
     let (old_cluster, _) = cluster.identity(1).await;
     // After its restart, member 1 does not know that the last writes are committed.
     (1..=3).for_each(|id| cluster.kill(id));
@@ -108,14 +161,27 @@ async fn snapshot_without_majority_restores_with_same_token_and_bump() {
     fs::write(&file, snapshot).unwrap();
     cluster.kill(1);
 
-    assert!(cluster.restore(1, &file).unwrap_err().contains("is not empty"));
+    assert!(
+        cluster
+            .restore(1, &file)
+            .unwrap_err()
+            .contains("is not empty")
+    );
     for id in 1..=2 {
         fs::remove_dir_all(cluster.data(id)).unwrap();
         fs::create_dir_all(cluster.data(id).join("lost+found")).unwrap();
     }
     assert!(cluster.restore(1, &file).unwrap_err().contains("SHA-256"));
-    assert_eq!(fs::read_dir(cluster.data(1)).unwrap().count(), 1, "only lost+found is left");
-    cluster.flags = vec!["--skip-hash-check", "--bump-revision=1000", "--mark-compacted"];
+    assert_eq!(
+        fs::read_dir(cluster.data(1)).unwrap().count(),
+        1,
+        "only lost+found is left"
+    );
+    cluster.flags = vec![
+        "--skip-hash-check",
+        "--bump-revision=1000",
+        "--mark-compacted",
+    ];
     (1..=2).for_each(|id| cluster.restore(id, &file).unwrap());
     let restore_flags = std::mem::take(&mut cluster.flags);
     (1..=2).for_each(|id| cluster.spawn(id, "new"));
@@ -128,9 +194,15 @@ async fn snapshot_without_majority_restores_with_same_token_and_bump() {
     cluster.flags.clear();
     cluster.start_member(3, "new").await;
 
-    assert_eq!(cluster.value(3, "a".to_owned()).await.unwrap().mod_revision, revision);
+    assert_eq!(
+        cluster.value(3, "a".to_owned()).await.unwrap().mod_revision,
+        revision
+    );
     for gone in [compacted, revision + 999] {
-        let refused = cluster.call::<_, RangeResponse>(2, "KV/Range", everything_at(gone)).await.unwrap_err();
+        let refused = cluster
+            .call::<_, RangeResponse>(2, "KV/Range", everything_at(gone))
+            .await
+            .unwrap_err();
         assert!(refused.message().contains("compacted"), "{refused}");
     }
     assert_eq!(cluster.put(2, "b".to_owned()).await, revision + 1001);

@@ -20,7 +20,9 @@ const REPLY_BYTES_MAX: usize = 1 << 20;
 pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
     let password = match &options.password_file {
         Some(file) => Some(passwords::read(file)?),
-        None => env::var("REDISCLI_AUTH").ok().filter(|password| !password.is_empty()),
+        None => env::var("REDISCLI_AUTH")
+            .ok()
+            .filter(|password| !password.is_empty()),
     };
     let tls = options.tls_ca.as_deref().map(client_tls_from).transpose()?;
     let (endpoint, words) = (&options.endpoint, words(&options.admin_request));
@@ -29,13 +31,18 @@ pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
             "no member responds at {endpoint}: {error}; give the client address of a running member with --endpoint"
         )
     };
-    let stream = TcpStream::connect(endpoint).await.map_err(|error| no_response(&error))?;
+    let stream = TcpStream::connect(endpoint)
+        .await
+        .map_err(|error| no_response(&error))?;
     let response = match tls {
         None => send_request(stream, password, &words).await,
         Some(tls) => {
-            let address = endpoint.parse::<Address>().map_err(|error| no_response(&error))?;
+            let address = endpoint
+                .parse::<Address>()
+                .map_err(|error| no_response(&error))?;
             let stream = tls.connect(stream, &address).await;
-            let stream = stream.map_err(|error| format!("the handshake with {endpoint} failed: {error}"))?;
+            let stream =
+                stream.map_err(|error| format!("the handshake with {endpoint} failed: {error}"))?;
             send_request(stream, password, &words).await
         }
     };
@@ -66,7 +73,12 @@ fn words(request: &AdminRequest) -> Vec<String> {
         AdminRequest::Transfer { id } => ("TRANSFER", *id, None),
     };
     let id = id.map(|id| id.to_string());
-    ["ADMIN", name].into_iter().chain(id.as_deref()).chain(argument).map(str::to_owned).collect()
+    ["ADMIN", name]
+        .into_iter()
+        .chain(id.as_deref())
+        .chain(argument)
+        .map(str::to_owned)
+        .collect()
 }
 
 /// Authenticates if there is a password, and sends the command `words`. The inner result is the reply or the error reply.
@@ -78,7 +90,11 @@ async fn send_request(
     let mut member = BufReader::new(stream);
     if let Some(password) = password {
         // A rejected password is ignored. If the member requires a password, the request fails next.
-        let _ = exchange(&mut member, &["AUTH".to_owned(), "admin".to_owned(), password]).await?;
+        let _ = exchange(
+            &mut member,
+            &["AUTH".to_owned(), "admin".to_owned(), password],
+        )
+        .await?;
     }
     exchange(&mut member, words).await
 }
@@ -89,17 +105,27 @@ async fn exchange(
     words: &[String],
 ) -> io::Result<Result<String, String>> {
     let mut request = format!("*{}\r\n", words.len());
-    request.extend(words.iter().map(|word| format!("${}\r\n{word}\r\n", word.len())));
+    request.extend(
+        words
+            .iter()
+            .map(|word| format!("${}\r\n{word}\r\n", word.len())),
+    );
     member.write_all(request.as_bytes()).await?;
     member.flush().await?;
     let mut line = String::new();
-    (&mut *member).take(REPLY_BYTES_MAX as u64).read_line(&mut line).await?;
+    (&mut *member)
+        .take(REPLY_BYTES_MAX as u64)
+        .read_line(&mut line)
+        .await?;
     let rest = line.get(1..).unwrap_or_default().trim_end();
     match line.bytes().next() {
         Some(b'+') => Ok(Ok(rest.to_owned())),
         Some(b'-') => Ok(Err(rest.to_owned())),
         Some(b'$') => {
-            let length = rest.parse().ok().filter(|length| *length <= REPLY_BYTES_MAX);
+            let length = rest
+                .parse()
+                .ok()
+                .filter(|length| *length <= REPLY_BYTES_MAX);
             let mut text = vec![0; length.ok_or(io::ErrorKind::InvalidData)?];
             member.read_exact(&mut text).await?;
             Ok(Ok(String::from_utf8_lossy(&text).into_owned()))

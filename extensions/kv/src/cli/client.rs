@@ -37,7 +37,11 @@ pub(crate) async fn run(options: ClientOptions) -> Result<(), String> {
     let credentials = credentials(options.secret_file, options.tls_ca)?;
     let members = Remote::members_with_credentials(options.cluster, servers.iter(), credentials);
     let client = Client::with_config(members, config);
-    let mut runner = CommandRunner { client, limits: Limits::default(), transaction: Transaction::default() };
+    let mut runner = CommandRunner {
+        client,
+        limits: Limits::default(),
+        transaction: Transaction::default(),
+    };
     let done = if options.words.is_empty() {
         runner.run_lines().await
     } else {
@@ -52,10 +56,14 @@ pub(crate) async fn run(options: ClientOptions) -> Result<(), String> {
 }
 
 /// Loads the credentials from the given files.
-fn credentials(secret: Option<PathBuf>, authority: Option<PathBuf>) -> Result<ClientCredentials, String> {
+fn credentials(
+    secret: Option<PathBuf>,
+    authority: Option<PathBuf>,
+) -> Result<ClientCredentials, String> {
     let mut credentials = ClientCredentials::default();
     if let Some(file) = secret {
-        credentials = credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
+        credentials =
+            credentials.secret(Secret::from_file(file).map_err(|error| error.to_string())?);
     }
     if let Some(file) = authority {
         let tls = client_tls_from(&file)?;
@@ -96,7 +104,9 @@ impl CommandRunner {
         }
         match failed {
             0 => Ok(()),
-            _ => Err(format!("{failed} of {replied} commands ended with an error; see their replies")),
+            _ => Err(format!(
+                "{failed} of {replied} commands ended with an error; see their replies"
+            )),
         }
     }
 
@@ -105,18 +115,28 @@ impl CommandRunner {
         let bytes = words.iter().map(Bytes::len).sum();
         match self.transaction.handle(request, bytes, &self.limits) {
             Request::Ready(reply) | Request::Rejected(reply) | Request::Abort(reply) => reply,
-            Request::Step(step) => self.execute(&step.into()).await.unwrap_or_else(|reply| reply),
+            Request::Step(step) => self
+                .execute(&step.into())
+                .await
+                .unwrap_or_else(|reply| reply),
             Request::Query(query, reply_format) => {
                 let response = self.query(query).await;
-                response.map_or_else(identity, |response| reply_format.reply(response, wall_time()))
+                response.map_or_else(identity, |response| {
+                    reply_format.reply(response, wall_time())
+                })
             }
             Request::Composed(composed) => {
                 let reply_format = composed.reply_format;
                 let response = self.submit(&composed.into()).await;
-                response.map_or_else(identity, |response| reply_format.reply(response, wall_time()))
+                response.map_or_else(identity, |response| {
+                    reply_format.reply(response, wall_time())
+                })
             }
             Request::Execute(queue) => {
-                let command = Command::Transaction { watched: Vec::new(), steps: queue.steps };
+                let command = Command::Transaction {
+                    watched: Vec::new(),
+                    steps: queue.steps,
+                };
                 match self.submit(&command).await {
                     Ok(response) => exec_reply(queue.queued_replies, response, wall_time()),
                     Err(reply) => reply,
@@ -136,13 +156,20 @@ impl CommandRunner {
 
     /// Evaluates `query`. If the expiry of a key is undecided, the log decides it.
     async fn query(&self, query: Query) -> Result<Response, Reply> {
-        let answer = self.client.query(&TimedQuery::AtWallTime(query.clone())).await;
+        let answer = self
+            .client
+            .query(&TimedQuery::AtWallTime(query.clone()))
+            .await;
         if let Some(response) = answer.map_err(|error| self.explained(error))? {
             return Ok(response);
         }
         if query.visits_range() {
             self.submit(&advance_log_time()).await?;
-            match self.client.query(&TimedQuery::AtLogTime(query.clone())).await {
+            match self
+                .client
+                .query(&TimedQuery::AtLogTime(query.clone()))
+                .await
+            {
                 Ok(Some(response)) => return Ok(response),
                 // A release before 0.1.2 evaluates a query at log time only in the log.
                 Ok(None) | Err(Error::Refused { .. }) => {}
@@ -157,7 +184,10 @@ impl CommandRunner {
     }
 
     async fn submit(&self, command: &Command) -> Result<Response, Reply> {
-        self.client.execute(command).await.map_err(|error| self.explained(error))
+        self.client
+            .execute(command)
+            .await
+            .map_err(|error| self.explained(error))
     }
 
     fn explained(&self, error: Error) -> Reply {
@@ -169,10 +199,15 @@ impl CommandRunner {
 async fn next_line(bytes_max: usize) -> Result<Option<Vec<u8>>, String> {
     let read = move || {
         let mut line = Vec::new();
-        let count = io::stdin().lock().take(bytes_max as u64).read_until(b'\n', &mut line)?;
+        let count = io::stdin()
+            .lock()
+            .take(bytes_max as u64)
+            .read_until(b'\n', &mut line)?;
         Ok::<_, io::Error>((count > 0).then_some(line))
     };
-    let read = spawn_blocking(read).await.map_err(|error| error.to_string())?;
+    let read = spawn_blocking(read)
+        .await
+        .map_err(|error| error.to_string())?;
     let line = read.map_err(|error| format!("the standard input cannot be read: {error}"))?;
     match line {
         Some(line) if line.len() == bytes_max && !line.ends_with(b"\n") => {

@@ -16,7 +16,9 @@ use crate::console;
 /// Replaces the text of each cluster name in `options` by the name that it stands for.
 pub(crate) async fn resolve(options: &mut Options) {
     match &mut options.subcommand {
-        None => resolve_in_directory(&mut options.common.cluster, &options.data.join("node-1")).await,
+        None => {
+            resolve_in_directory(&mut options.common.cluster, &options.data.join("node-1")).await
+        }
         Some(Subcommand::Node(node) | Subcommand::Join(node)) => {
             resolve_in_directory(&mut node.common.cluster, &node.data).await;
         }
@@ -25,7 +27,9 @@ pub(crate) async fn resolve(options: &mut Options) {
         }
         Some(Subcommand::Restore(restore)) => {
             let recorded = async {
-                let backup = BackupInfo::read(File::open(&restore.backup).await.ok()?).await.ok()?;
+                let backup = BackupInfo::read(File::open(&restore.backup).await.ok()?)
+                    .await
+                    .ok()?;
                 Some(backup.cluster.to_string())
             };
             resolve_text(&mut restore.cluster, recorded).await;

@@ -20,7 +20,12 @@ use crate::units::{connect_address, listen_address, member_id, name};
 /// A replicated key-value store for clients of the Redis protocol. Without a subcommand, runs 3 nodes on this machine, with clients at the
 /// ports 6401 to 6403.
 #[derive(Clone, Debug, Parser)]
-#[command(name = "kv", version, args_conflicts_with_subcommands = true, args_override_self = true)]
+#[command(
+    name = "kv",
+    version,
+    args_conflicts_with_subcommands = true,
+    args_override_self = true
+)]
 pub(crate) struct Options {
     #[command(subcommand)]
     pub subcommand: Option<Subcommand>,
@@ -111,7 +116,13 @@ pub(crate) struct Recovery {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClientOptions {
     /// The members and their --client-listen addresses, such as 1=10.0.0.1:7401,2=10.0.0.2:7401. The list may include stopped members.
-    #[arg(long, alias = "endpoints", value_name = "ID=ADDR", value_delimiter = ',', required = true)]
+    #[arg(
+        long,
+        alias = "endpoints",
+        value_name = "ID=ADDR",
+        value_delimiter = ',',
+        required = true
+    )]
     pub servers: Vec<Peer>,
     /// The cluster's name.
     #[arg(long, default_value = "kv", value_name = "NAME", value_parser = name)]
@@ -126,7 +137,11 @@ pub(crate) struct ClientOptions {
     #[arg(long, default_value = "30", value_name = "SECONDS", value_parser = deadline)]
     pub deadline: Duration,
     /// The command: its name and its arguments, such as INCR visits.
-    #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "WORD")]
+    #[arg(
+        trailing_var_arg = true,
+        allow_hyphen_values = true,
+        value_name = "WORD"
+    )]
     pub words: Vec<String>,
 }
 
@@ -192,7 +207,10 @@ impl NodeOptions {
     /// Returns the addresses from `--peer`. Validates them strictly, because they bootstrap the cluster. An error states the remedy.
     pub(crate) fn members(&self, joins: bool) -> Result<Peers, Explanation> {
         let members = unique_peers(&self.peers, "--peer")?;
-        if let Some(id) = self.id.filter(|id| !joins && members.address(*id).is_none()) {
+        if let Some(id) = self
+            .id
+            .filter(|id| !joins && members.address(*id).is_none())
+        {
             return Err(Explanation::new(format!("--peer does not name this member, {id}")).with_remedy(
                 "list an initial member in its own --peer, and a member that was added later starts with \
                  `kv join`",
@@ -228,14 +246,20 @@ impl FromStr for Peer {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        const FORM: &str = "write it as ID=ADDR, such as 1=10.0.0.1:7000, with commas between the members";
+        const FORM: &str =
+            "write it as ID=ADDR, such as 1=10.0.0.1:7000, with commas between the members";
         let (id, address) = text.split_once('=').ok_or(FORM)?;
         let (id, address) = (member_id(id)?, address.trim());
         // A list with another separator would otherwise parse as a single member with an odd address.
-        if address.is_empty() || address.contains(|sign: char| sign.is_whitespace() || "=;,".contains(sign)) {
+        if address.is_empty()
+            || address.contains(|sign: char| sign.is_whitespace() || "=;,".contains(sign))
+        {
             return Err(FORM);
         }
-        Ok(Self { id, address: address::connect_or_verbatim(address) })
+        Ok(Self {
+            id,
+            address: address::connect_or_verbatim(address),
+        })
     }
 }
 
@@ -254,10 +278,23 @@ mod tests {
 
     fn node(id: u64, peers: &[&str]) -> Result<NodeOptions, String> {
         let id = id.to_string();
-        let mut words =
-            vec!["kv", "node", "--id", &id, "--data", "d", "--listen", "c:1", "--peer-listen", "p:1"];
+        let mut words = vec![
+            "kv",
+            "node",
+            "--id",
+            &id,
+            "--data",
+            "d",
+            "--listen",
+            "c:1",
+            "--peer-listen",
+            "p:1",
+        ];
         words.extend(peers.iter().flat_map(|peer| ["--peer", *peer]));
-        match Options::read("kv", words).map_err(|error| error.to_string())?.subcommand {
+        match Options::read("kv", words)
+            .map_err(|error| error.to_string())?
+            .subcommand
+        {
             Some(Subcommand::Node(node)) => Ok(node),
             other => panic!("parsed as {other:?}"),
         }
@@ -284,21 +321,39 @@ mod tests {
     fn options_with_units_and_bare_ports_parse() {
         let words = "kv node --id 1 --data d --client :6401 --peer-listen 7000 --peer 1=a:7000 --value-bytes-max 1MB \
                      --election-timeout-ms 2s --engine";
-        let engine = EngineChoice::value_variants()[0].to_possible_value().expect("the engine has a name");
+        let engine = EngineChoice::value_variants()[0]
+            .to_possible_value()
+            .expect("the engine has a name");
         let engine = engine.get_name().to_uppercase();
         let parsed = Options::try_parse_from(words.split_whitespace().chain([engine.as_str()]));
-        let Some(Subcommand::Node(node)) = parsed.expect("the arguments are valid").subcommand else {
+        let Some(Subcommand::Node(node)) = parsed.expect("the arguments are valid").subcommand
+        else {
             panic!("a node")
         };
-        assert_eq!((node.listen.as_str(), node.peer_listen.as_str()), ("0.0.0.0:6401", "0.0.0.0:7000"));
-        assert_eq!((node.common.limits.value_bytes_max, node.common.election_timeout_ms), (1 << 20, 2000));
+        assert_eq!(
+            (node.listen.as_str(), node.peer_listen.as_str()),
+            ("0.0.0.0:6401", "0.0.0.0:7000")
+        );
+        assert_eq!(
+            (
+                node.common.limits.value_bytes_max,
+                node.common.election_timeout_ms
+            ),
+            (1 << 20, 2000)
+        );
     }
 
     #[test]
     fn version_flag_alone_prints_name_and_version() {
-        let printed = Options::try_parse_from(["kv", "--version"]).expect_err("--version ends parsing");
+        let printed =
+            Options::try_parse_from(["kv", "--version"]).expect_err("--version ends parsing");
         assert_eq!(printed.exit_code(), 0);
-        assert!(printed.to_string().ends_with(concat!("kv ", env!("CARGO_PKG_VERSION"), "\n")), "{printed}");
+        assert!(
+            printed
+                .to_string()
+                .ends_with(concat!("kv ", env!("CARGO_PKG_VERSION"), "\n")),
+            "{printed}"
+        );
     }
 
     #[test]
@@ -312,23 +367,43 @@ mod tests {
         };
         let released = "kv unsafely-recover --id 1 --data d --founder 2 --founders 1,2";
         assert_eq!(recovery(released), (Some(2), vec![1, 2]));
-        assert_eq!(recovery("kv restore f --new-cluster n --into d --founders 1,2"), (None, vec![1, 2]));
+        assert_eq!(
+            recovery("kv restore f --new-cluster n --into d --founders 1,2"),
+            (None, vec![1, 2])
+        );
     }
 
     #[test]
     fn peers_malformed_fail_with_expected_form() {
-        for wrong in ["1=a:7000;2=b:7000", "1=a:7000 b:7000", ",", "1=", "=a:7000", "a:7000", "one=a:7000"] {
+        for wrong in [
+            "1=a:7000;2=b:7000",
+            "1=a:7000 b:7000",
+            ",",
+            "1=",
+            "=a:7000",
+            "a:7000",
+            "one=a:7000",
+        ] {
             let message = node(1, &[wrong]).expect_err(wrong);
             assert!(message.contains("such as 1"), "{wrong}: {message}");
         }
-        let twice = node(1, &["1=a:7000,2=b:7000,2=c:7000"]).expect("each entry is valid").members(false);
-        assert!(
-            twice.is_err_and(|error| error.cause.contains("names member 2 twice, at b:7000 and at c:7000"))
-        );
+        let twice = node(1, &["1=a:7000,2=b:7000,2=c:7000"])
+            .expect("each entry is valid")
+            .members(false);
+        assert!(twice.is_err_and(|error| {
+            error
+                .cause
+                .contains("names member 2 twice, at b:7000 and at c:7000")
+        }));
         let others = node(4, &["1=a:7000,2=b:7000"]).expect("each entry is valid");
         assert!(
-            others.members(false).is_err_and(|error| error.cause.contains("does not name this member, 4"))
+            others
+                .members(false)
+                .is_err_and(|error| error.cause.contains("does not name this member, 4"))
         );
-        assert!(others.members(true).is_ok(), "a member that joins is in no list yet");
+        assert!(
+            others.members(true).is_ok(),
+            "a member that joins is in no list yet"
+        );
     }
 }

@@ -2,7 +2,9 @@
 
 use program::Explanation;
 use quorate::NodeId;
-use quorate::internal::{acceptance_flags, check_initial_member, check_survivor_cluster, nothing_done};
+use quorate::internal::{
+    acceptance_flags, check_initial_member, check_survivor_cluster, nothing_done,
+};
 use quorate::offline::{NewMember, Survivor};
 
 use crate::cli::options::Recovery;
@@ -28,12 +30,16 @@ pub(crate) async fn run(options: &Recovery) -> Result<(), Explanation> {
         return Ok(());
     };
     let node = options.initial_member.map_or(node, NodeId);
-    let member = NewMember::new(name, node, options.initial_members.iter().copied().map(NodeId), into);
+    let member = NewMember::new(
+        name,
+        node,
+        options.initial_members.iter().copied().map(NodeId),
+        into,
+    );
     check_initial_member(&member, "--initial-member")?;
     survivor
         .unsafe_bootstrap(&member, accepted, Store::default())
-        .await
-        ?;
+        .await?;
     console::print(format_args!(
         "Done: {} is the data directory of node {node} of cluster {name}, and holds every entry up to {}.\n{}",
         into.display(),

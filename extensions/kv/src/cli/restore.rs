@@ -55,13 +55,25 @@ pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
         #[cfg(feature = "__paxos")]
         Some(EngineChoice::Paxos) => EngineKind::of::<quorate::Paxos>(),
     };
-    let read_error =
-        |error| format!("cannot read {}: {error}; correct its path or its rights", options.backup.display());
+    let read_error = |error| {
+        format!(
+            "cannot read {}: {error}; correct its path or its rights",
+            options.backup.display()
+        )
+    };
     let file = File::open(&options.backup).await.map_err(read_error)?;
-    let backup = NamedBackup::new(options.backup.display().to_string(), OpenBackup::open(file).await)?;
+    let backup = NamedBackup::new(
+        options.backup.display().to_string(),
+        OpenBackup::open(file).await,
+    )?;
     backup.check_cluster(&options.cluster)?;
     let members = options.initial_members.iter().copied().map(NodeId);
-    let member = NewMember::new(&options.new_cluster, NodeId(options.id), members, &options.into);
+    let member = NewMember::new(
+        &options.new_cluster,
+        NodeId(options.id),
+        members,
+        &options.into,
+    );
     check_initial_member(&member, "--id")?;
     let store = backup.restore(engine, &member, Store::default()).await?;
     let (keys, _) = store.counts();
@@ -77,11 +89,22 @@ pub(crate) async fn run(options: &Restore) -> Result<(), Explanation> {
 
 /// Returns the operator's steps after a restore or a recovery, with the command lines of kv.
 pub(super) fn next_steps(member: &NewMember, engine: EngineKind) -> String {
-    let peers: Vec<_> = member.cluster.members.iter().map(|id| format!("{id}=HOST:PORT")).collect();
+    let peers: Vec<_> = member
+        .cluster
+        .members
+        .iter()
+        .map(|id| format!("{id}=HOST:PORT"))
+        .collect();
     let cluster = format!("--cluster {} --engine {}", member.cluster.name, engine.name);
-    let addresses = format!("--listen HOST:PORT --peer-listen HOST:PORT --peer {}", peers.join(","));
-    let start =
-        format!("kv node {cluster} --id {} --data {} {addresses}", member.node, member.directory.display());
+    let addresses = format!(
+        "--listen HOST:PORT --peer-listen HOST:PORT --peer {}",
+        peers.join(",")
+    );
+    let start = format!(
+        "kv node {cluster} --id {} --data {} {addresses}",
+        member.node,
+        member.directory.display()
+    );
     member.next_steps(
         engine,
         &start,
@@ -115,24 +138,60 @@ mod tests {
         fs::create_dir_all(&directory).unwrap();
         let path = |name: &str| directory.join(name).to_str().unwrap().to_owned();
         let [node] = quorate::local::cluster(Store::default).unwrap();
-        node.propose(Step::Add { key: "visits".into(), delta: 1 }.into()).await.unwrap();
-        node.backup(File::create(path("backup")).await.unwrap()).await.unwrap();
+        node.propose(
+            Step::Add {
+                key: "visits".into(),
+                delta: 1,
+            }
+            .into(),
+        )
+        .await
+        .unwrap();
+        node.backup(File::create(path("backup")).await.unwrap())
+            .await
+            .unwrap();
 
         let (backup, into) = (path("backup"), path("new"));
         let words = [&backup, "--new-cluster", "kv-2", "--into", &into];
         let refused = restore(&words).await.unwrap_err();
-        assert!(refused.contains("is of cluster local, not of kv"), "{refused}");
-        assert!(refused.starts_with(&backup), "the error names the file: {refused}");
+        assert!(
+            refused.contains("is of cluster local, not of kv"),
+            "{refused}"
+        );
+        assert!(
+            refused.starts_with(&backup),
+            "the error names the file: {refused}"
+        );
         let words = [&words[..], &["--cluster", "local"]].concat();
-        let refused = restore(&[&words[..], &["--initial-members", "2,3"]].concat()).await.unwrap_err();
-        assert!(refused.ends_with("does not name node 1; choose one of them with --id"), "{refused}");
-        let same_name = [&backup, "--new-cluster", "local", "--into", &into, "--cluster", "local"];
+        let refused = restore(&[&words[..], &["--initial-members", "2,3"]].concat())
+            .await
+            .unwrap_err();
+        assert!(
+            refused.ends_with("does not name node 1; choose one of them with --id"),
+            "{refused}"
+        );
+        let same_name = [
+            &backup,
+            "--new-cluster",
+            "local",
+            "--into",
+            &into,
+            "--cluster",
+            "local",
+        ];
         let refused = restore(&same_name).await.unwrap_err();
-        assert!(refused.contains("needs another name") && !refused.contains(&backup), "{refused}");
+        assert!(
+            refused.contains("needs another name") && !refused.contains(&backup),
+            "{refused}"
+        );
         restore(&words).await.unwrap();
 
-        let new = Node::builder("kv-2", 1, [1], Store::default()).storage(FileLog::open(&into).unwrap());
-        let new = new.transport(LocalNetwork::new().transport(1)).start().unwrap();
+        let new =
+            Node::builder("kv-2", 1, [1], Store::default()).storage(FileLog::open(&into).unwrap());
+        let new = new
+            .transport(LocalNetwork::new().transport(1))
+            .start()
+            .unwrap();
         assert_eq!(new.read(Store::counts).await, Ok((1, 0)));
         fs::remove_dir_all(directory).unwrap();
     }

@@ -25,17 +25,24 @@ pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
         ("--client-port", options.client_port),
         ("--http-port", options.http_port),
     ];
-    let ports = first_ports.into_iter().filter_map(|(option, first)| Some((option, first?)));
+    let ports = first_ports
+        .into_iter()
+        .filter_map(|(option, first)| Some((option, first?)));
     check_distinct(ports.flat_map(|(option, first)| {
         (first..=first + 2).map(move |port| (option, format!("127.0.0.1:{port}")))
     }))
     .await?;
     let mut listeners = Vec::new();
     for id in 1..=3_u64 {
-        let listener = Tcp::listen("127.0.0.1:0").await.map_err(|error| error.to_string())?;
+        let listener = Tcp::listen("127.0.0.1:0")
+            .await
+            .map_err(|error| error.to_string())?;
         listeners.push((id, listener));
     }
-    let peers: Peers = listeners.iter().map(|(id, listener)| (*id, listener.local_addr())).collect();
+    let peers: Peers = listeners
+        .iter()
+        .map(|(id, listener)| (*id, listener.local_addr()))
+        .collect();
     let stop = watch::Sender::new(false);
     let mut running = Vec::new();
     for ((id, peer_listener), port) in listeners.into_iter().zip(options.port..) {
@@ -62,13 +69,21 @@ pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
         console::print(format_args!("node {id} serves on 127.0.0.1:{port}"));
     }
     if let Some(port) = options.http_port {
-        console::print(format_args!("status pages: http://localhost:{port} and the two ports after it"));
+        console::print(format_args!(
+            "status pages: http://localhost:{port} and the two ports after it"
+        ));
     }
     let leader = running[0].node.wait_for_leader().await?;
     let has_leader = running[0].node.status().role != Role::Peer;
-    let leader_text =
-        if has_leader { format!("node {leader} leads") } else { "the engine has no leader".to_owned() };
-    console::print(format_args!("{leader_text}; try: redis-cli -p {} set greeting hello", options.port));
+    let leader_text = if has_leader {
+        format!("node {leader} leads")
+    } else {
+        "the engine has no leader".to_owned()
+    };
+    console::print(format_args!(
+        "{leader_text}; try: redis-cli -p {} set greeting hello",
+        options.port
+    ));
     let mut termination = Termination::new()?;
     console::print(format_args!("Ctrl-C stops them"));
     run_until_stopped(running, stop, termination.requested()).await
@@ -76,35 +91,55 @@ pub(crate) async fn run_three(options: Options) -> Result<(), Explanation> {
 
 /// Returns the status page options of member `id` in the 3-member process. The page links to the pages of the other members.
 fn http_of(id: u64, first_port: Option<u16>) -> Http {
-    let Some(first) = first_port else { return Http::default() };
+    let Some(first) = first_port else {
+        return Http::default();
+    };
     let port = |id: u64| u64::from(first) + id - 1;
     let others = (1..=3).filter(|other| *other != id);
     Http {
         address: Some(format!("127.0.0.1:{}", port(id))),
-        pages: others.map(|other| (other.into(), format!("http://localhost:{}/", port(other)))).collect(),
+        pages: others
+            .map(|other| (other.into(), format!("http://localhost:{}/", port(other))))
+            .collect(),
         ..Http::default()
     }
 }
 
 /// Runs a single member: an initial member or, if `joins` is set, a member that waits to be added.
 pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Explanation> {
-    let credentials = options.credentials.load().map_err(|error| of_node(options.id, error))?;
+    let credentials = options
+        .credentials
+        .load()
+        .map_err(|error| of_node(options.id, error))?;
     let clients = ClientAuthentication::load(&options.common, &credentials)
         .map_err(|error| of_node(options.id, error))?;
     credentials.reloader.reload_on_sighup()?;
-    check_distinct(listen_addresses(&options)).await.map_err(|error| of_node(options.id, error))?;
-    let peer_listener = Tcp::listen(&options.peer_listen).await.map_err(|error| error.to_string())?;
+    check_distinct(listen_addresses(&options))
+        .await
+        .map_err(|error| of_node(options.id, error))?;
+    let peer_listener = Tcp::listen(&options.peer_listen)
+        .await
+        .map_err(|error| error.to_string())?;
     let mut termination = Termination::new()?;
-    let (waiting, listen) =
-        (open_waiting(&options, &credentials, &clients).await?, peer_listener.local_addr());
+    let (waiting, listen) = (
+        open_waiting(&options, &credentials, &clients).await?,
+        peer_listener.local_addr(),
+    );
     let discovered = tokio::select! {
         found = options.discovery.find(&options.common, listen, &options.data, &credentials, &waiting) => found?,
         () = termination.requested() => return Ok(()),
     };
     let (id, peers, members, joins) = if let Some((_, assignment)) = &discovered {
-        (assignment.node, assignment.peers.clone().into(), assignment.members.clone(), assignment.joins)
+        (
+            assignment.node,
+            assignment.peers.clone().into(),
+            assignment.members.clone(),
+            assignment.joins,
+        )
     } else {
-        let peers = options.members(joins).map_err(|error| of_node(options.id, error))?;
+        let peers = options
+            .members(joins)
+            .map_err(|error| of_node(options.id, error))?;
         let members = peers.iter().map(|(id, _)| id).collect();
         (options.id.unwrap_or_default().into(), peers, members, joins)
     };
@@ -150,7 +185,9 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Exp
     let prepared = async {
         termination.requested().await;
         if let Some((discovery, _)) = &discovered {
-            termination.unless_requested(discovery.prepare_stop(&node)).await;
+            termination
+                .unless_requested(discovery.prepare_stop(&node))
+                .await;
         }
     };
     run_until_stopped(vec![running], stop, prepared).await
@@ -194,7 +231,9 @@ fn listen_addresses(options: &NodeOptions) -> impl Iterator<Item = (&'static str
         ("--http", options.http.address.as_ref()),
         ("--https", options.http.https.as_ref()),
     ];
-    addresses.into_iter().filter_map(|(option, address)| Some((option, address?.clone())))
+    addresses
+        .into_iter()
+        .filter_map(|(option, address)| Some((option, address?.clone())))
 }
 
 /// The handlers of SIGINT (Ctrl-C) and SIGTERM.
@@ -202,9 +241,13 @@ struct Termination([Signal; 2]);
 
 impl Termination {
     fn new() -> Result<Self, String> {
-        let handler =
-            |kind| signal(kind).map_err(|error| format!("cannot install a signal handler: {error}"));
-        Ok(Self([handler(SignalKind::interrupt())?, handler(SignalKind::terminate())?]))
+        let handler = |kind| {
+            signal(kind).map_err(|error| format!("cannot install a signal handler: {error}"))
+        };
+        Ok(Self([
+            handler(SignalKind::interrupt())?,
+            handler(SignalKind::terminate())?,
+        ]))
     }
 
     /// Waits for the next signal.
@@ -248,5 +291,8 @@ async fn run_until_stopped(
         _ = stopping.wait_for(|stopping| *stopping) => {}
     }
     stop.send_replace(true);
-    running.into_iter().map(Running::join).fold(Ok(()), Result::and)
+    running
+        .into_iter()
+        .map(Running::join)
+        .fold(Ok(()), Result::and)
 }

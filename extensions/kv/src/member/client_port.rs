@@ -14,7 +14,10 @@ use crate::state::store::Store;
 
 /// The command-line options for the secrets of the client port.
 #[derive(Clone, Default, Debug, Args)]
-#[allow(clippy::struct_field_names, reason = "the fields are the names of the options")]
+#[allow(
+    clippy::struct_field_names,
+    reason = "the fields are the names of the options"
+)]
 pub(crate) struct ClientSecrets {
     /// A file with the secret for monitoring, of at least 16 bytes. The secret permits `quorate status` and reads, but no change.
     #[arg(long, value_name = "FILE")]
@@ -38,9 +41,21 @@ impl ClientSecrets {
     /// Reads the secret files, and adds them to `reloader`. An error names the file and the fault.
     pub(crate) fn load(&self, reloader: &Reloader) -> Result<ClientAccess, String> {
         let files = [
-            (Permission::Read, "--client-read-secret-file", &self.client_read_secret_file),
-            (Permission::Write, "--client-secret-file", &self.client_secret_file),
-            (Permission::Administer, "--client-admin-secret-file", &self.client_admin_secret_file),
+            (
+                Permission::Read,
+                "--client-read-secret-file",
+                &self.client_read_secret_file,
+            ),
+            (
+                Permission::Write,
+                "--client-secret-file",
+                &self.client_secret_file,
+            ),
+            (
+                Permission::Administer,
+                "--client-admin-secret-file",
+                &self.client_admin_secret_file,
+            ),
         ];
         let mut access = ClientAccess::default().secret_option("--client-secret-file");
         for (permission, option, file) in files {
@@ -69,8 +84,11 @@ pub(crate) async fn open(
     access: ClientAccess,
 ) -> Result<ClientListener, Explanation> {
     let config = ClientListenerConfig::default().connections_max(limits.connections_max);
-    config.open_with_access(address, node, access).await.map_err(|error| {
-        Explanation::new(format!("cannot accept clients on {address}: {error}"))
-            .with_remedy("name a free address of this machine with --client-listen")
-    })
+    config
+        .open_with_access(address, node, access)
+        .await
+        .map_err(|error| {
+            Explanation::new(format!("cannot accept clients on {address}: {error}"))
+                .with_remedy("name a free address of this machine with --client-listen")
+        })
 }

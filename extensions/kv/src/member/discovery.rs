@@ -63,21 +63,39 @@ impl DiscoveryOptions {
             return Ok(None);
         }
         if credentials.are_required() && credentials.secret.is_none() {
-            return Err(Explanation::new("certificates do not protect the gossip of --seeds")
-                .with_remedy("set --secret-file, too"));
+            return Err(
+                Explanation::new("certificates do not protect the gossip of --seeds")
+                    .with_remedy("set --secret-file, too"),
+            );
         }
         let replace_after = self.replace_after.map(Duration::from_secs);
-        let config =
-            DiscoveryConfig::default().secret(credentials.secret.clone()).replace_after(replace_after);
-        let config = config.expected(self.expect.unwrap_or_default()).advertised(self.peer_advertise.clone());
-        let config = config.follow_moves(!self.no_follow_moves).voters(self.voters).zone(common.zone.clone());
-        let (config, cluster) =
-            (config.bootstrap(!self.no_bootstrap).leave_on_stop(self.leave_on_stop), &common.cluster);
+        let config = DiscoveryConfig::default()
+            .secret(credentials.secret.clone())
+            .replace_after(replace_after);
+        let config = config
+            .expected(self.expect.unwrap_or_default())
+            .advertised(self.peer_advertise.clone());
+        let config = config
+            .follow_moves(!self.no_follow_moves)
+            .voters(self.voters)
+            .zone(common.zone.clone());
+        let (config, cluster) = (
+            config
+                .bootstrap(!self.no_bootstrap)
+                .leave_on_stop(self.leave_on_stop),
+            &common.cluster,
+        );
         let discovery = config.start(cluster, &self.seeds, listen, directory).await;
         let discovery = discovery.map_err(|error| error.to_string())?;
         waiting.show(discovery.clone());
-        console::print(format_args!("looks for cluster {cluster} at {}", self.seeds.join(", ")));
-        let assignment = discovery.assignment().await.map_err(|error| error.to_string())?;
+        console::print(format_args!(
+            "looks for cluster {cluster} at {}",
+            self.seeds.join(", ")
+        ));
+        let assignment = discovery
+            .assignment()
+            .await
+            .map_err(|error| error.to_string())?;
         Ok(Some((discovery, assignment)))
     }
 }

@@ -28,7 +28,12 @@ pub(crate) struct Http {
     #[arg(long, value_name = "ADDR", value_parser = crate::units::listen_address, requires = "client_tls_cert")]
     pub https: Option<String>,
     /// The host names under which the status page may be requested, besides IP addresses and localhost.
-    #[arg(long = "http-host", value_name = "NAMES", value_delimiter = ',', requires = "status_page")]
+    #[arg(
+        long = "http-host",
+        value_name = "NAMES",
+        value_delimiter = ',',
+        requires = "status_page"
+    )]
     pub hosts: Vec<String>,
     /// The URLs of the status pages of the other members.
     #[arg(skip)]
@@ -49,11 +54,15 @@ impl Http {
         passwords: Passwords,
         tls: Option<ListenerTls>,
     ) -> Result<Vec<StatusPage>, Explanation> {
-        let metrics =
-            self.discovery.clone().map(|discovery| MetricsText::new(move || discovery.metrics_text()));
+        let metrics = self
+            .discovery
+            .clone()
+            .map(|discovery| MetricsText::new(move || discovery.metrics_text()));
         let mut pages = Vec::new();
         for (address, config) in self.listeners(passwords, tls) {
-            let config = config.metrics(metrics.clone()).admin_command(Some(admin_command.to_owned()));
+            let config = config
+                .metrics(metrics.clone())
+                .admin_command(Some(admin_command.to_owned()));
             pages.push(
                 config
                     .open(&address, node.clone())
@@ -78,7 +87,9 @@ impl Http {
             .password_option(Some("--requirepass-file".to_owned()))
             .pages(self.pages.clone());
         let listeners = [(&self.address, None), (&self.https, tls.map(page_tls))].into_iter();
-        listeners.filter_map(|(address, tls)| Some((address.clone()?, config.clone().tls(tls)))).collect()
+        listeners
+            .filter_map(|(address, tls)| Some((address.clone()?, config.clone().tls(tls))))
+            .collect()
     }
 
     pub(crate) fn open_error(address: &str, error: &io::Error) -> Explanation {

@@ -70,11 +70,19 @@ pub(crate) struct ClientAuthentication {
 
 impl ClientAuthentication {
     /// Reads the files, and registers them for reloading. An error names the file and the fault.
-    pub(crate) fn load(options: &MemberOptions, credentials: &LoadedCredentials) -> Result<Self, String> {
-        let (passwords, access) =
-            (options.passwords.load()?, options.client_secrets.load(&credentials.reloader)?);
+    pub(crate) fn load(
+        options: &MemberOptions,
+        credentials: &LoadedCredentials,
+    ) -> Result<Self, String> {
+        let (passwords, access) = (
+            options.passwords.load()?,
+            options.client_secrets.load(&credentials.reloader)?,
+        );
         passwords.add_to(&credentials.reloader);
-        Ok(Self { passwords, access: credentials.secure_clients(access) })
+        Ok(Self {
+            passwords,
+            access: credentials.secure_clients(access),
+        })
     }
 }
 
@@ -104,21 +112,26 @@ impl Member {
     /// The member stops when `stop` is set. A member that fails sets `stop`, so that a cluster in a single process stops as a whole.
     pub(crate) async fn start(self, stop: watch::Sender<bool>) -> Result<Running, Explanation> {
         let id = self.id;
-        let message =
-            move |error: &(dyn Error + 'static)| Explanation::of(error).with_context(format!("node {id}"));
+        let message = move |error: &(dyn Error + 'static)| {
+            Explanation::of(error).with_context(format!("node {id}"))
+        };
         let runtime = runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| message(&error))?;
         let (serving, served) = oneshot::channel();
         let run = move || {
             let stopping = StopOnDrop(stop);
-            runtime.block_on(self.run(serving, &stopping.0)).map_err(|error| message(&*error))
+            runtime
+                .block_on(self.run(serving, &stopping.0))
+                .map_err(|error| message(&*error))
         };
         let thread = thread::Builder::new().name(format!("node-{id}")).spawn(run);
         let thread = thread.map_err(|error| message(&error))?;
         match served.await {
             Ok(node) => Ok(Running { node, thread }),
             Err(_) => Err(join(thread).err().unwrap_or_else(|| {
-                message(&Explanation::new("the member was stopped before it served clients"))
+                message(&Explanation::new(
+                    "the member was stopped before it served clients",
+                ))
             })),
         }
     }
@@ -132,27 +145,41 @@ impl Member {
         self.credentials.reloader.set_node(self.id);
         let credentials_check = self.credentials.health_check();
         let (limits, warnings) = self.common.limits.effective();
-        warnings.iter().for_each(|message| console::warn(format_args!("node {}: {message}", self.id)));
+        warnings
+            .iter()
+            .for_each(|message| console::warn(format_args!("node {}: {message}", self.id)));
         let socket = reserve(&self.listen).await?;
-        let encrypted = match self.tls_listen.as_ref().zip(self.credentials.client_tls.clone()) {
+        let encrypted = match self
+            .tls_listen
+            .as_ref()
+            .zip(self.credentials.client_tls.clone())
+        {
             Some((address, tls)) => Some((reserve(address).await?, tls)),
             None => None,
         };
         let page_tls = self.credentials.client_tls.clone();
         self.check_open_ports(passwords.are_required())?;
-        let (admin_command, client_address, http) =
-            (self.admin_command(), self.client_listen.clone(), self.http.clone());
+        let (admin_command, client_address, http) = (
+            self.admin_command(),
+            self.client_listen.clone(),
+            self.http.clone(),
+        );
         let waiting = mem::take(&mut self.waiting);
         let node = self.start_node()?;
         let _credentials_check = node.add_health_check(credentials_check);
         waiting.close().await;
         let client_listener = match client_address {
-            Some(address) => Some(client_port::open(&address, node.clone(), &limits, access).await?),
+            Some(address) => {
+                Some(client_port::open(&address, node.clone(), &limits, access).await?)
+            }
             None => None,
         };
-        let _pages = http.open(&admin_command, node.clone(), passwords.clone(), page_tls).await?;
+        let _pages = http
+            .open(&admin_command, node.clone(), passwords.clone(), page_tls)
+            .await?;
         let listener = listen(socket)?;
-        let encrypted = encrypted.map(|(socket, tls)| listen(socket).map(|listener| (listener, tls)));
+        let encrypted =
+            encrypted.map(|(socket, tls)| listen(socket).map(|listener| (listener, tls)));
         let _ = serving.send(node.clone());
         let (mut stopping, mut status) = (stop.subscribe(), node.watch());
         let stopped = async {
@@ -161,8 +188,15 @@ impl Member {
                 _ = status.wait_for(|status| status.stopped.is_some()) => {}
             }
         };
-        let clients =
-            serve(listener, encrypted.transpose()?, node.clone(), limits, passwords, stopped).await?;
+        let clients = serve(
+            listener,
+            encrypted.transpose()?,
+            node.clone(),
+            limits,
+            passwords,
+            stopped,
+        )
+        .await?;
         let cause = node.status().stopped;
         // The shutdown completes the requests in flight. Their replies then need time to be sent.
         node.shutdown().await;
@@ -174,15 +208,27 @@ impl Member {
     /// Returns the start of the commands that the status page suggests. The reader of the page may be on another machine.
     fn admin_command(&self) -> String {
         let (program, address) = match &self.client_listen {
-            Some(address) if self.common.client_secrets.client_admin_secret_file.is_some() => {
+            Some(address)
+                if self
+                    .common
+                    .client_secrets
+                    .client_admin_secret_file
+                    .is_some() =>
+            {
                 ("quorate", address)
             }
             _ => ("kv admin", &self.listen),
         };
-        let own_address = self.peers.address(self.id).and_then(|address| address.rsplit_once(':'));
+        let own_address = self
+            .peers
+            .address(self.id)
+            .and_then(|address| address.rsplit_once(':'));
         match address.rsplit_once(':') {
             Some(("0.0.0.0" | "[::]", port)) => {
-                format!("{program} --endpoint {}:{port}", own_address.map_or("127.0.0.1", |(host, _)| host))
+                format!(
+                    "{program} --endpoint {}:{port}",
+                    own_address.map_or("127.0.0.1", |(host, _)| host)
+                )
             }
             _ => format!("{program} --endpoint {address}"),
         }
@@ -196,19 +242,28 @@ impl Member {
     fn check_open_ports(&self, requires_password: bool) -> Result<(), Explanation> {
         let requires_secret = self.common.client_secrets.are_required();
         let peers = self.peer_listener.local_addr().to_string();
-        let open_password_port = |address| open_port(address, requires_password, "--requirepass-file");
+        let open_password_port =
+            |address| open_port(address, requires_password, "--requirepass-file");
         let mut open: Vec<_> = [Some(&self.listen), self.tls_listen.as_ref()]
             .into_iter()
             .filter_map(open_password_port)
             .collect();
-        open.extend(open_port(Some(&peers), self.credentials.are_required(), "--secret-file"));
+        open.extend(open_port(
+            Some(&peers),
+            self.credentials.are_required(),
+            "--secret-file",
+        ));
         // The libraries log their own warnings about these ports.
         let mut library_ports: Vec<_> = [self.http.address.as_ref(), self.http.https.as_ref()]
             .into_iter()
             .filter(|_| self.common.passwords.http_password_file.is_none())
             .filter_map(open_password_port)
             .collect();
-        library_ports.extend(open_port(self.client_listen.as_ref(), requires_secret, "--client-secret-file"));
+        library_ports.extend(open_port(
+            self.client_listen.as_ref(),
+            requires_secret,
+            "--client-secret-file",
+        ));
         if let Some((address, option)) = open.first().or(library_ports.first())
             && (requires_password || requires_secret)
         {
@@ -236,27 +291,44 @@ impl Member {
         let builder = Node::builder(self.common.cluster, self.id, self.members, Store::default())
             .config(config)
             .storage(FileLog::open_with_config(&self.data, log)?)
-            .transport(self.credentials.secure(self.peer_listener.with_peers(self.id, self.peers)));
+            .transport(
+                self.credentials
+                    .secure(self.peer_listener.with_peers(self.id, self.peers)),
+            );
         let builder = if self.joins { builder.join() } else { builder };
         let lease_drift_ppm_max = self.common.lease_drift_ppm;
         let is_new = builder.engine_of_log()?.is_none();
-        match self.common.engine.or(EngineChoice::default_of_features().filter(|_| is_new)) {
+        match self
+            .common
+            .engine
+            .or(EngineChoice::default_of_features().filter(|_| is_new))
+        {
             None => builder.start(),
             #[cfg(feature = "__raft")]
             Some(EngineChoice::Raft) => {
-                let options = quorate::config::RaftConfig::default().lease_drift_ppm_max(lease_drift_ppm_max);
-                builder.engine::<quorate::Raft>().engine_options(options).start()
+                let options =
+                    quorate::config::RaftConfig::default().lease_drift_ppm_max(lease_drift_ppm_max);
+                builder
+                    .engine::<quorate::Raft>()
+                    .engine_options(options)
+                    .start()
             }
             #[cfg(feature = "__multi-paxos")]
             Some(EngineChoice::MultiPaxos) => {
-                let options =
-                    quorate::config::MultiPaxosConfig::default().lease_drift_ppm_max(lease_drift_ppm_max);
-                builder.engine::<quorate::MultiPaxos>().engine_options(options).start()
+                let options = quorate::config::MultiPaxosConfig::default()
+                    .lease_drift_ppm_max(lease_drift_ppm_max);
+                builder
+                    .engine::<quorate::MultiPaxos>()
+                    .engine_options(options)
+                    .start()
             }
             #[cfg(feature = "__paxos")]
             Some(EngineChoice::Paxos) if lease_drift_ppm_max.is_some() => {
                 let problem = "is for engines with a leader, which may hold a lease; leave it out";
-                Err(StartError::Options { field: "lease_drift_ppm", problem })
+                Err(StartError::Options {
+                    field: "lease_drift_ppm",
+                    problem,
+                })
             }
             #[cfg(feature = "__paxos")]
             Some(EngineChoice::Paxos) => builder.engine::<quorate::Paxos>().start(),
@@ -272,7 +344,9 @@ impl Running {
 }
 
 fn join(thread: JoinHandle<Result<(), Explanation>>) -> Result<(), Explanation> {
-    thread.join().unwrap_or_else(|_| Err(Explanation::new("a node's thread has panicked")))
+    thread
+        .join()
+        .unwrap_or_else(|_| Err(Explanation::new("a node's thread has panicked")))
 }
 
 /// Returns `address` and the `option` that secures it, if other machines can reach the address without authentication.
@@ -287,13 +361,17 @@ fn open_port<'a>(
 
 /// Binds the address for clients without listening on it, because no client can be served before the node runs.
 async fn reserve(address: &str) -> Result<TcpSocket, Explanation> {
-    bind(address).await.map_err(|error| listen_error(address, &error))
+    bind(address)
+        .await
+        .map_err(|error| listen_error(address, &error))
 }
 
 /// Listens on a reserved socket. Another listener may have taken the address meanwhile.
 fn listen(socket: TcpSocket) -> Result<TcpListener, Explanation> {
     let address = socket.local_addr().map_err(|error| error.to_string())?;
-    socket.listen(LISTEN_BACKLOG).map_err(|error| listen_error(&address.to_string(), &error))
+    socket
+        .listen(LISTEN_BACKLOG)
+        .map_err(|error| listen_error(&address.to_string(), &error))
 }
 
 fn listen_error(address: &str, error: &io::Error) -> Explanation {
@@ -305,8 +383,15 @@ fn listen_error(address: &str, error: &io::Error) -> Explanation {
 }
 
 async fn bind(address: &str) -> io::Result<TcpSocket> {
-    let address = lookup_host(address).await?.next().ok_or(io::ErrorKind::AddrNotAvailable)?;
-    let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+    let address = lookup_host(address)
+        .await?
+        .next()
+        .ok_or(io::ErrorKind::AddrNotAvailable)?;
+    let socket = if address.is_ipv4() {
+        TcpSocket::new_v4()?
+    } else {
+        TcpSocket::new_v6()?
+    };
     // Lets a restarted member bind while old connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;

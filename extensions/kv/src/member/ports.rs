@@ -12,7 +12,11 @@ pub(crate) async fn check_distinct(
     let mut seen: Vec<(&str, SocketAddr)> = Vec::new();
     for (option, address) in listeners {
         // The listener itself reports an address that does not resolve.
-        let Some(address) = lookup_host(address).await.ok().and_then(|mut found| found.next()) else {
+        let Some(address) = lookup_host(address)
+            .await
+            .ok()
+            .and_then(|mut found| found.next())
+        else {
             continue;
         };
         if let Some((other, taken)) = seen.iter().find(|(_, taken)| overlap(*taken, address)) {
@@ -46,11 +50,21 @@ mod tests {
             check_distinct([("--listen", listen.to_owned()), ("--http", http.to_owned())]).await
         };
         let error = check("127.0.0.1:6379", "127.0.0.1:6379").await.unwrap_err();
-        assert!(error.cause.starts_with("--http 127.0.0.1:6379 and --listen 127.0.0.1:6379"), "{error}");
-        assert_eq!(check("0.0.0.0:6379", "127.0.0.1:6379").await.is_err(), cfg!(target_os = "linux"));
-        for (listen, http) in
-            [("127.0.0.1:1", "127.0.0.2:1"), ("0.0.0.0:0", "0.0.0.0:0"), ("0.0.0.0:1", "[::1]:1")]
-        {
+        assert!(
+            error
+                .cause
+                .starts_with("--http 127.0.0.1:6379 and --listen 127.0.0.1:6379"),
+            "{error}"
+        );
+        assert_eq!(
+            check("0.0.0.0:6379", "127.0.0.1:6379").await.is_err(),
+            cfg!(target_os = "linux")
+        );
+        for (listen, http) in [
+            ("127.0.0.1:1", "127.0.0.2:1"),
+            ("0.0.0.0:0", "0.0.0.0:0"),
+            ("0.0.0.0:1", "[::1]:1"),
+        ] {
             assert_eq!(check(listen, http).await, Ok(()));
         }
     }

@@ -32,25 +32,37 @@ impl Waiting {
     ) -> Result<Self, Explanation> {
         let mut waiting = Self::default();
         let discovery = waiting.discovery.clone();
-        let reason = move || match discovery.get().map(Discovery::waiting_for) {
+        let reason = move || {
+            match discovery.get().map(Discovery::waiting_for) {
             None => "This machine waits for DNS: it needs the seeds' addresses to determine its own address."
                 .to_owned(),
             Some(Some(reason)) => format!("This machine waits to join its cluster: {reason}."),
             Some(None) => "This machine starts its node, and reads its log.".to_owned(),
+        }
         };
         let discovery = waiting.discovery.clone();
-        let metrics =
-            MetricsText::new(move || discovery.get().map(Discovery::metrics_text).unwrap_or_default());
-        for (address, config) in http.listeners(clients.passwords.clone(), credentials.client_tls.clone()) {
-            let page =
-                config.metrics(Some(metrics.clone())).open_waiting(&address, cluster, reason.clone()).await;
-            waiting.pages.push(page.map_err(|error| Http::open_error(&address, &error))?);
+        let metrics = MetricsText::new(move || {
+            discovery
+                .get()
+                .map(Discovery::metrics_text)
+                .unwrap_or_default()
+        });
+        for (address, config) in
+            http.listeners(clients.passwords.clone(), credentials.client_tls.clone())
+        {
+            let page = config
+                .metrics(Some(metrics.clone()))
+                .open_waiting(&address, cluster, reason.clone())
+                .await;
+            waiting
+                .pages
+                .push(page.map_err(|error| Http::open_error(&address, &error))?);
         }
         if let Some(address) = client_listen {
             let access = clients.access.clone();
             let listener = TcpListener::bind(address).await;
-            let clients =
-                listener.and_then(|listener| WaitingListener::serve(listener, cluster, access, reason));
+            let clients = listener
+                .and_then(|listener| WaitingListener::serve(listener, cluster, access, reason));
             waiting.clients = Some(clients.map_err(|error| {
                 Explanation::new(format!("cannot listen on {address}: {error}"))
                     .with_remedy("see --client-listen")

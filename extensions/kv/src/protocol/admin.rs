@@ -21,41 +21,63 @@ const USAGE: &str = "ERR say ADMIN MEMBERS, STATUS, ADD id host:port, PROMOTE id
 
 /// Parses `ADMIN subcommand [argument...]`.
 pub(crate) fn parse(words: &Words<'_>) -> Parsed {
-    let texts: Vec<String> = words.list[1..].iter().map(|word| truncated(word, 512)).collect();
+    let texts: Vec<String> = words.list[1..]
+        .iter()
+        .map(|word| truncated(word, 512))
+        .collect();
     let texts: Vec<&str> = texts.iter().map(String::as_str).collect();
-    let (subcommand, arguments) =
-        texts.split_first().map_or((String::new(), &[][..]), |(first, rest)| (first.to_lowercase(), rest));
+    let (subcommand, arguments) = texts
+        .split_first()
+        .map_or((String::new(), &[][..]), |(first, rest)| {
+            (first.to_lowercase(), rest)
+        });
     let usage = || Reply::Error(USAGE.into());
     let id = |text: &str| text.parse().map_err(|_| usage());
     Ok(Request::Admin(match (subcommand.as_str(), arguments) {
         ("members", []) => AdminRequest::Members,
         ("status", []) => AdminRequest::Status,
-        ("add", [node, address]) => AdminRequest::Add { id: id(node)?, address: address_of(address)? },
+        ("add", [node, address]) => AdminRequest::Add {
+            id: id(node)?,
+            address: address_of(address)?,
+        },
         ("promote", [node]) => AdminRequest::Promote { id: id(node)? },
-        ("remove", [node]) => AdminRequest::Remove { id: id(node)?, force: false },
-        ("remove", [node, force]) if force.eq_ignore_ascii_case("force") => {
-            AdminRequest::Remove { id: id(node)?, force: true }
-        }
-        ("address", [node, address]) => {
-            AdminRequest::Address { id: id(node)?, address: address_of(address)? }
-        }
+        ("remove", [node]) => AdminRequest::Remove {
+            id: id(node)?,
+            force: false,
+        },
+        ("remove", [node, force]) if force.eq_ignore_ascii_case("force") => AdminRequest::Remove {
+            id: id(node)?,
+            force: true,
+        },
+        ("address", [node, address]) => AdminRequest::Address {
+            id: id(node)?,
+            address: address_of(address)?,
+        },
         ("snapshot", []) => AdminRequest::Snapshot,
         ("transfer", []) => AdminRequest::Transfer { id: None },
-        ("transfer", [node]) => AdminRequest::Transfer { id: Some(id(node)?) },
+        ("transfer", [node]) => AdminRequest::Transfer {
+            id: Some(id(node)?),
+        },
         _ => return Err(usage()),
     }))
 }
 
 fn address_of(text: &str) -> Result<String, Reply> {
     let is_address = text.rsplit_once(':').is_some_and(|(host, port)| {
-        !host.is_empty() && port.parse::<u16>().is_ok() && text.len() <= Membership::ADDRESS_BYTES_MAX
+        !host.is_empty()
+            && port.parse::<u16>().is_ok()
+            && text.len() <= Membership::ADDRESS_BYTES_MAX
     });
     let invalid = || {
         Reply::error(format!(
             "ERR {text} is no address; write where the other members reach it, such as 10.0.0.4:7000"
         ))
     };
-    if is_address { Ok(text.to_owned()) } else { Err(invalid()) }
+    if is_address {
+        Ok(text.to_owned())
+    } else {
+        Err(invalid())
+    }
 }
 
 /// Executes `request`. Returns the reply when the operation has completed or failed.
@@ -82,7 +104,9 @@ pub(crate) async fn execute(node: Node<Store>, request: AdminRequest) -> Reply {
         AdminRequest::Address { id, address } => node.set_address(id, address).await,
         AdminRequest::Snapshot => {
             return match snapshot(&node).await {
-                Ok(upto) => Reply::text(format!("the snapshot holds everything up to entry {upto}")),
+                Ok(upto) => {
+                    Reply::text(format!("the snapshot holds everything up to entry {upto}"))
+                }
                 Err(error) => error_reply(&error, &node.status()),
             };
         }
@@ -121,15 +145,23 @@ fn format_members(members: &Membership, leader: Option<NodeId>) -> String {
     let line = |node: NodeId| {
         let incoming = members.voters().contains(&node);
         let role = match (incoming, members.is_voter(node)) {
-            (true, _) if members.is_joint() && !members.outgoing().contains(&node) => "voter, coming",
+            (true, _) if members.is_joint() && !members.outgoing().contains(&node) => {
+                "voter, coming"
+            }
             (true, _) => "voter",
             (false, true) => "voter, leaving",
             (false, false) if members.returns(node) => "learner, to vote again",
             (false, false) => "learner",
         };
         let leads = if leader == Some(node) { ", leads" } else { "" };
-        let at = members.address(node).map(|address| format!(", at {address}")).unwrap_or_default();
-        let disk = members.store(node).map(|store| format!(", disk {store}")).unwrap_or_default();
+        let at = members
+            .address(node)
+            .map(|address| format!(", at {address}"))
+            .unwrap_or_default();
+        let disk = members
+            .store(node)
+            .map(|store| format!(", disk {store}"))
+            .unwrap_or_default();
         format!("node {node}: {role}{leads}{at}{disk}\n")
     };
     members.members().map(line).collect()
@@ -141,17 +173,36 @@ fn status(status: &Status, cluster_id: Option<ClusterId>) -> String {
     let reason = status.why_no_leader();
     if status.leader.is_none() || reason.is_some() {
         let reason = reason.filter(|_| status.removed.is_none());
-        let _ =
-            writeln!(text, "it knows no leader{}", reason.map(|it| format!(": {it}")).unwrap_or_default());
+        let _ = writeln!(
+            text,
+            "it knows no leader{}",
+            reason.map(|it| format!(": {it}")).unwrap_or_default()
+        );
     }
     text += &format_members(&status.membership, leader(status));
     // Writing to a `String` cannot fail.
     for peer in &status.peers {
-        let _ = writeln!(text, "node {} holds the log up to {} of {}", peer.peer, peer.matched, status.last);
+        let _ = writeln!(
+            text,
+            "node {} holds the log up to {} of {}",
+            peer.peer, peer.matched, status.last
+        );
     }
-    for peer in status.connections.iter().filter(|peer| peer.reach != ConnectionState::Open) {
-        let why = peer.refusal.as_ref().map(|refusal| format!(": {}", refusal.reason)).unwrap_or_default();
-        let _ = writeln!(text, "node {} at {} is {}{why}", peer.peer, peer.address, peer.reach);
+    for peer in status
+        .connections
+        .iter()
+        .filter(|peer| peer.reach != ConnectionState::Open)
+    {
+        let why = peer
+            .refusal
+            .as_ref()
+            .map(|refusal| format!(": {}", refusal.reason))
+            .unwrap_or_default();
+        let _ = writeln!(
+            text,
+            "node {} at {} is {}{why}",
+            peer.peer, peer.address, peer.reach
+        );
     }
     if let Some(id) = cluster_id {
         let _ = writeln!(text, "cluster ID {id}");

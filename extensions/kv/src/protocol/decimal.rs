@@ -31,7 +31,11 @@ impl Decimal {
         let mut sum = 0_i128;
         for (position, digit) in whole.bytes().chain(fraction.bytes()).enumerate() {
             let digit = i128::from(char::from(digit).to_digit(10)?);
-            let power = u32::try_from(highest.checked_sub(i32::try_from(position).ok()?)?.saturating_sub(1));
+            let power = u32::try_from(
+                highest
+                    .checked_sub(i32::try_from(position).ok()?)?
+                    .saturating_sub(1),
+            );
             if let (Ok(power), true) = (power, digit > 0) {
                 sum = sum.checked_add(10_i128.checked_pow(power)?.checked_mul(digit)?)?;
             }

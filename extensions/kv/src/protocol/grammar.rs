@@ -31,13 +31,18 @@ impl Words<'_> {
 
     /// Returns all arguments as keys.
     pub(crate) fn keys(&self) -> Result<Vec<Bytes>, Reply> {
-        self.list[1..].iter().map(|word| self.as_key(word)).collect()
+        self.list[1..]
+            .iter()
+            .map(|word| self.as_key(word))
+            .collect()
     }
 
     fn as_key(&self, word: &Bytes) -> Result<Bytes, Reply> {
         let bytes_max = self.limits.key_bytes_max;
         if word.len() > bytes_max {
-            return Err(Reply::error(format!("ERR key exceeds maximum allowed size ({bytes_max} bytes)")));
+            return Err(Reply::error(format!(
+                "ERR key exceeds maximum allowed size ({bytes_max} bytes)"
+            )));
         }
         Ok(word.clone())
     }
@@ -62,8 +67,13 @@ impl Words<'_> {
 
     /// Returns all arguments as pairs of key and value.
     fn pairs(&self, command: &str) -> Result<Vec<(Bytes, Bytes)>, Reply> {
-        let (pairs, []) = self.list[1..].as_chunks::<2>() else { return Err(wrong_arity(command)) };
-        pairs.iter().map(|[name, content]| Ok((self.as_key(name)?, self.as_value(content)?))).collect()
+        let (pairs, []) = self.list[1..].as_chunks::<2>() else {
+            return Err(wrong_arity(command));
+        };
+        pairs
+            .iter()
+            .map(|[name, content]| Ok((self.as_key(name)?, self.as_value(content)?)))
+            .collect()
     }
 
     /// Returns a SET without options. The key is the first argument, and the value is at index `value_at`.
@@ -86,8 +96,10 @@ pub(crate) fn number(word: &[u8]) -> Result<i64, Reply> {
 pub(crate) fn scan(words: &Words<'_>) -> Parsed {
     const COUNT_MAX: u64 = 10_000;
     let invalid = Reply::Error("ERR invalid cursor".into());
-    let cursor =
-        std::str::from_utf8(&words.list[1]).ok().and_then(|word| word.parse().ok()).ok_or(invalid)?;
+    let cursor = std::str::from_utf8(&words.list[1])
+        .ok()
+        .and_then(|word| word.parse().ok())
+        .ok_or(invalid)?;
     let (mut pattern, mut count) = (Bytes::from_static(b"*"), 10);
     let mut options = words.list[2..].iter();
     while let Some(option) = options.next() {
@@ -95,18 +107,30 @@ pub(crate) fn scan(words: &Words<'_>) -> Parsed {
         match option.to_ascii_lowercase().as_slice() {
             b"match" => pattern = words.as_key(value)?,
             b"count" => {
-                let requested = u64::try_from(number(value)?).ok().filter(|count| *count > 0);
+                let requested = u64::try_from(number(value)?)
+                    .ok()
+                    .filter(|count| *count > 0);
                 count = requested.ok_or(Reply::SYNTAX_ERROR)?.min(COUNT_MAX);
             }
             // All values are strings, so any other type matches no key.
             b"type" if value.eq_ignore_ascii_case(b"string") => {}
             b"type" => {
-                return Ok(Request::Ready(Reply::Array(vec![Reply::text("0"), Reply::Array(vec![])])));
+                return Ok(Request::Ready(Reply::Array(vec![
+                    Reply::text("0"),
+                    Reply::Array(vec![]),
+                ])));
             }
             _ => return Err(Reply::SYNTAX_ERROR),
         }
     }
-    Ok(Request::Query(Query::Scan { cursor: position_of(cursor), pattern, count }, ReplyFormat::Plain))
+    Ok(Request::Query(
+        Query::Scan {
+            cursor: position_of(cursor),
+            pattern,
+            count,
+        },
+        ReplyFormat::Plain,
+    ))
 }
 
 /// Parses `SET key value [NX | XX] [GET] [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | KEEPTTL]`.
@@ -122,7 +146,9 @@ pub(crate) fn set(words: &Words<'_>) -> Parsed {
             b"get" => set.answer = SetAnswer::Previous,
             b"keepttl" if expiry.is_none() => set.lifetime = Lifetime::Kept,
             option => {
-                let form = Expiry::of_option(option).filter(|_| !keeps_ttl).ok_or(Reply::SYNTAX_ERROR)?;
+                let form = Expiry::of_option(option)
+                    .filter(|_| !keeps_ttl)
+                    .ok_or(Reply::SYNTAX_ERROR)?;
                 if expiry.is_some_and(|(before, _)| before != form) {
                     return Err(Reply::SYNTAX_ERROR);
                 }
@@ -139,12 +165,19 @@ pub(crate) fn set(words: &Words<'_>) -> Parsed {
 /// Parses SETNX.
 pub(crate) fn set_if_absent(words: &Words<'_>) -> Parsed {
     let plain = words.plain_set(2)?;
-    Ok(Request::Step(Step::Set(Set { condition: Condition::IfAbsent, answer: SetAnswer::Flag, ..plain })))
+    Ok(Request::Step(Step::Set(Set {
+        condition: Condition::IfAbsent,
+        answer: SetAnswer::Flag,
+        ..plain
+    })))
 }
 
 /// Parses GETSET.
 pub(crate) fn get_and_set(words: &Words<'_>) -> Parsed {
-    Ok(Request::Step(Step::Set(Set { answer: SetAnswer::Previous, ..words.plain_set(2)? })))
+    Ok(Request::Step(Step::Set(Set {
+        answer: SetAnswer::Previous,
+        ..words.plain_set(2)?
+    })))
 }
 
 /// Parses MSET.
@@ -157,19 +190,33 @@ pub(crate) fn set_many_if_absent(words: &Words<'_>) -> Parsed {
     let pairs = words.pairs("msetnx")?;
     let absent = pairs.iter().map(|(key, _)| key.clone()).collect();
     let steps = vec![Step::SetMany(pairs)];
-    Ok(Request::Composed(Composed { absent, steps, reply_format: ReplyFormat::Applied }))
+    Ok(Request::Composed(Composed {
+        absent,
+        steps,
+        reply_format: ReplyFormat::Applied,
+    }))
 }
 
 /// Parses GETDEL.
 pub(crate) fn get_and_delete(words: &Words<'_>) -> Parsed {
     let key = words.key(1)?;
-    let steps = vec![Step::Query(Query::Get(key.clone())), Step::Delete(vec![key])];
-    Ok(Request::Composed(Composed { absent: Vec::new(), steps, reply_format: ReplyFormat::First }))
+    let steps = vec![
+        Step::Query(Query::Get(key.clone())),
+        Step::Delete(vec![key]),
+    ];
+    Ok(Request::Composed(Composed {
+        absent: Vec::new(),
+        steps,
+        reply_format: ReplyFormat::First,
+    }))
 }
 
 /// Parses `GETRANGE key first last`.
 pub(crate) fn get_range(words: &Words<'_>) -> Parsed {
-    let reply_format = ReplyFormat::Range { first: words.number(2)?, last: words.number(3)? };
+    let reply_format = ReplyFormat::Range {
+        first: words.number(2)?,
+        last: words.number(3)?,
+    };
     Ok(Request::Query(Query::Get(words.key(1)?), reply_format))
 }
 
@@ -178,19 +225,32 @@ pub(crate) fn set_range(words: &Words<'_>) -> Parsed {
     let out_of_range = |_| Reply::Error("ERR offset is out of range".into());
     let offset = usize::try_from(words.number(2)?).map_err(out_of_range)?;
     let value_bytes_max = words.limits.value_bytes_max;
-    let change = Change::Overwrite { offset, part: words.value(3)?, value_bytes_max };
-    Ok(Request::ReadModifyWrite(ReadModifyWrite { key: words.key(1)?, change }))
+    let change = Change::Overwrite {
+        offset,
+        part: words.value(3)?,
+        value_bytes_max,
+    };
+    Ok(Request::ReadModifyWrite(ReadModifyWrite {
+        key: words.key(1)?,
+        change,
+    }))
 }
 
 /// Parses INCRBYFLOAT.
 pub(crate) fn increment_by_decimal(words: &Words<'_>) -> Parsed {
     let delta = Decimal::parse(&words.list[2]).ok_or(Reply::NOT_A_FLOAT)?;
-    Ok(Request::ReadModifyWrite(ReadModifyWrite { key: words.key(1)?, change: Change::Add(delta) }))
+    Ok(Request::ReadModifyWrite(ReadModifyWrite {
+        key: words.key(1)?,
+        change: Change::Add(delta),
+    }))
 }
 
 /// Parses the key of INCR, INCRBY or DECR.
 pub(crate) fn add(words: &Words<'_>, delta: i64) -> Parsed {
-    Ok(Request::Step(Step::Add { key: words.key(1)?, delta }))
+    Ok(Request::Step(Step::Add {
+        key: words.key(1)?,
+        delta,
+    }))
 }
 
 /// Parses DECRBY.
@@ -202,13 +262,21 @@ pub(crate) fn subtract(words: &Words<'_>) -> Parsed {
 /// Parses APPEND.
 pub(crate) fn append(words: &Words<'_>) -> Parsed {
     let (key, tail) = (words.key(1)?, words.value(2)?);
-    Ok(Request::Step(Step::Append { key, tail, value_bytes_max: words.limits.value_bytes_max as u64 }))
+    Ok(Request::Step(Step::Append {
+        key,
+        tail,
+        value_bytes_max: words.limits.value_bytes_max as u64,
+    }))
 }
 
 /// Parses `CAS key old new`. The reply is 1 if `new` replaced `old`, and 0 otherwise.
 pub(crate) fn compare_and_set(words: &Words<'_>) -> Parsed {
     let (old, new) = (words.value(2)?, words.value(3)?);
-    Ok(Request::Step(Step::CompareAndSet { key: words.key(1)?, old, new }))
+    Ok(Request::Step(Step::CompareAndSet {
+        key: words.key(1)?,
+        old,
+        new,
+    }))
 }
 
 /// Parses FLUSHALL and FLUSHDB. The options ASYNC and SYNC have no effect.

@@ -25,12 +25,24 @@ const PAGES: &[(&str, &[(&str, &str)])] = &[
         &[
             ("(no subcommand)", "Return what is known of all commands."),
             ("COUNT", "Return how many there are."),
-            ("DOCS [<command> ...]", "Return nothing: this server keeps no documentation."),
-            ("INFO [<command> ...]", "Return what is known of these commands, or of all."),
+            (
+                "DOCS [<command> ...]",
+                "Return nothing: this server keeps no documentation.",
+            ),
+            (
+                "INFO [<command> ...]",
+                "Return what is known of these commands, or of all.",
+            ),
             ("LIST", "Return their names."),
         ],
     ),
-    ("CONFIG", &[("GET <pattern> ...", "Return the parameters with such names, and their values.")]),
+    (
+        "CONFIG",
+        &[(
+            "GET <pattern> ...",
+            "Return the parameters with such names, and their values.",
+        )],
+    ),
 ];
 
 /// Returns the help page of `command`, if `arguments` is just HELP and the command has a page.
@@ -39,9 +51,14 @@ pub(crate) fn page(command: &str, arguments: &[Bytes]) -> Option<Reply> {
     if !help.eq_ignore_ascii_case(b"help") {
         return None;
     }
-    let (name, subcommands) = PAGES.iter().find(|(name, _)| name.eq_ignore_ascii_case(command))?;
+    let (name, subcommands) = PAGES
+        .iter()
+        .find(|(name, _)| name.eq_ignore_ascii_case(command))?;
     let head = format!("{name} <subcommand> [<argument> ...]. Subcommands are:");
     let lines = subcommands.iter().chain(&[("HELP", "Print this help.")]);
-    let lines = lines.flat_map(|(form, description)| [(*form).to_owned(), format!("    {description}")]);
-    Some(Reply::Array([head].into_iter().chain(lines).map(Reply::text).collect()))
+    let lines =
+        lines.flat_map(|(form, description)| [(*form).to_owned(), format!("    {description}")]);
+    Some(Reply::Array(
+        [head].into_iter().chain(lines).map(Reply::text).collect(),
+    ))
 }

@@ -24,7 +24,10 @@ fn take_word<'a>(mut line: &'a [u8], word: &mut Vec<u8>) -> Option<&'a [u8]> {
             [blank, ..] if blank.is_ascii_whitespace() => return Some(line),
             [quote @ (b'"' | b'\''), rest @ ..] => {
                 let rest = take_quoted(rest, *quote, word)?;
-                return rest.first().is_none_or(u8::is_ascii_whitespace).then_some(rest);
+                return rest
+                    .first()
+                    .is_none_or(u8::is_ascii_whitespace)
+                    .then_some(rest);
             }
             [byte, rest @ ..] => {
                 word.push(*byte);
@@ -99,8 +102,11 @@ mod tests {
         ];
         for (line, expected) in table {
             let found = words(line.as_bytes());
-            let found = found.as_ref().map(|found| found.iter().map(|word| &word[..]).collect::<Vec<_>>());
-            let expected = expected.map(|expected| expected.iter().map(|word| word.as_bytes()).collect());
+            let found = found
+                .as_ref()
+                .map(|found| found.iter().map(|word| &word[..]).collect::<Vec<_>>());
+            let expected =
+                expected.map(|expected| expected.iter().map(|word| word.as_bytes()).collect());
             assert_eq!(found, expected, "{line:?}");
         }
     }

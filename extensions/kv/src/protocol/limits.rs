@@ -6,7 +6,10 @@ use crate::units::bytes;
 
 /// The limits of a member, as command-line options.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Args)]
-#[allow(clippy::struct_field_names, reason = "the field names are the names of the flags")]
+#[allow(
+    clippy::struct_field_names,
+    reason = "the field names are the names of the flags"
+)]
 pub(crate) struct Limits {
     /// Maximum size of a key, in bytes.
     #[arg(long, default_value_t = Self::default().key_bytes_max, value_name = "BYTES", value_parser = positive_bytes)]
@@ -45,11 +48,18 @@ fn command_bytes(text: &str) -> Result<usize, String> {
 
 /// Parses a count of at least 1.
 fn count(text: &str) -> Result<usize, String> {
-    at_least(1, usize::try_from(program::size::count(text)?).unwrap_or(usize::MAX))
+    at_least(
+        1,
+        usize::try_from(program::size::count(text)?).unwrap_or(usize::MAX),
+    )
 }
 
 fn at_least(least: usize, number: usize) -> Result<usize, String> {
-    if number < least { Err(format!("with less than {least} no client is served")) } else { Ok(number) }
+    if number < least {
+        Err(format!("with less than {least} no client is served"))
+    } else {
+        Ok(number)
+    }
 }
 
 /// Maximum size of a replicated value in bytes: the node's limit for a command, minus the other fields of the command.
@@ -76,16 +86,23 @@ impl Limits {
     /// respects the limits of keys and values is thus never disconnected for a SET.
     pub(crate) fn input_bytes_max(&self) -> usize {
         let key_bytes = self.key_bytes_max.min(self.request_bytes_max);
-        let set_bytes = key_bytes.saturating_add(self.value_bytes_max).saturating_add(SET_OVERHEAD_BYTES);
+        let set_bytes = key_bytes
+            .saturating_add(self.value_bytes_max)
+            .saturating_add(SET_OVERHEAD_BYTES);
         set_bytes.max(self.request_bytes_max)
     }
 
     fn within(self, files: u64) -> (Self, Vec<String>) {
         let (mut effective_limits, mut warnings) = (self, Vec::new());
-        effective_limits.connections_max =
-            usize::try_from(files / 4).unwrap_or(usize::MAX).min(self.connections_max);
+        effective_limits.connections_max = usize::try_from(files / 4)
+            .unwrap_or(usize::MAX)
+            .min(self.connections_max);
         let is_default = self.connections_max == Self::default().connections_max;
-        let expected = if is_default { FEW_CONNECTIONS } else { self.connections_max };
+        let expected = if is_default {
+            FEW_CONNECTIONS
+        } else {
+            self.connections_max
+        };
         if effective_limits.connections_max < expected {
             warnings.push(format!(
                 "--connections-max is {} and not {}, because the system lets this process open {files} files, and each client \
@@ -147,19 +164,27 @@ mod tests {
             ("--pipeline-depth-max", 1),
             ("--answers-bytes-max", 1),
         ] {
-            let refused = parse(option, &(least - 1).to_string()).unwrap_err().to_string();
+            let refused = parse(option, &(least - 1).to_string())
+                .unwrap_err()
+                .to_string();
             assert!(
                 refused.contains(option) && refused.contains(&format!("less than {least} ")),
                 "{refused}"
             );
             assert!(parse(option, &least.to_string()).is_ok());
         }
-        assert_eq!(parse("--connections-max", "10_000").unwrap().limits, Limits::default());
+        assert_eq!(
+            parse("--connections-max", "10_000").unwrap().limits,
+            Limits::default()
+        );
     }
 
     #[test]
     fn limit_lowered_yields_warning_with_remedy() {
-        let requested = Limits { connections_max: 500, ..Limits::default() };
+        let requested = Limits {
+            connections_max: 500,
+            ..Limits::default()
+        };
         assert_eq!(requested.within(1 << 20), (requested, Vec::new()));
         let (effective_limits, warnings) = requested.within(1024);
         assert_eq!(effective_limits.connections_max, 256);
@@ -168,15 +193,34 @@ mod tests {
             "{warnings:?}"
         );
         let message = [1024, 20_000].map(|files| Limits::default().within(files).1.len());
-        assert_eq!(message, [1, 0], "lowering the default causes a warning only if few connections remain");
+        assert_eq!(
+            message,
+            [1, 0],
+            "lowering the default causes a warning only if few connections remain"
+        );
 
-        let requested = Limits { value_bytes_max: 60_000_000, ..Limits::default() };
+        let requested = Limits {
+            value_bytes_max: 60_000_000,
+            ..Limits::default()
+        };
         let (effective_limits, warnings) = requested.within(u64::MAX);
-        assert_eq!(effective_limits.value_bytes_max, Limits::default().request_bytes_max);
-        assert!(warnings[0].contains("raise --request-bytes-max"), "{warnings:?}");
-        let (effective_limits, warnings) =
-            Limits { request_bytes_max: 100_000_000, ..requested }.within(u64::MAX);
+        assert_eq!(
+            effective_limits.value_bytes_max,
+            Limits::default().request_bytes_max
+        );
+        assert!(
+            warnings[0].contains("raise --request-bytes-max"),
+            "{warnings:?}"
+        );
+        let (effective_limits, warnings) = Limits {
+            request_bytes_max: 100_000_000,
+            ..requested
+        }
+        .within(u64::MAX);
         assert_eq!(effective_limits.value_bytes_max, REPLICATED_BYTES_MAX);
-        assert!(warnings[0].contains("store larger values in parts"), "{warnings:?}");
+        assert!(
+            warnings[0].contains("store larger values in parts"),
+            "{warnings:?}"
+        );
     }
 }

@@ -79,7 +79,9 @@ impl Parser {
             self.is_oversized = false;
             let is_complete = match (self.announced, input.first()) {
                 (None, None) => false,
-                (None, Some(b'*')) => self.parse_array_header(input)? && self.parse_strings(input, words)?,
+                (None, Some(b'*')) => {
+                    self.parse_array_header(input)? && self.parse_strings(input, words)?
+                }
                 (None, Some(_)) => inline_command(input, words)?,
                 (Some(_), _) => self.parse_strings(input, words)?,
             };
@@ -92,12 +94,15 @@ impl Parser {
 
     /// Returns the error for the command that [`next`](Self::next) has just returned, if that command is too large.
     pub(crate) fn rejection(&self) -> Option<Reply> {
-        self.is_oversized.then(|| Reply::error(format!("ERR {}", self.size_limit())))
+        self.is_oversized
+            .then(|| Reply::error(format!("ERR {}", self.size_limit())))
     }
 
     /// Parses an array header such as `*3\r\n`. Returns `false` if more input is needed.
     fn parse_array_header(&mut self, input: &[u8]) -> Result<bool, ProtocolError> {
-        let Some(head) = header_line(input, "too big mbulk count string")? else { return Ok(false) };
+        let Some(head) = header_line(input, "too big mbulk count string")? else {
+            return Ok(false);
+        };
         let count = integer::parse(&head[1..]).filter(|count| *count <= WORDS_MAX);
         let count = count.ok_or_else(|| ProtocolError("invalid multibulk length".into()))?;
         if self.is_unauthenticated && count > UNAUTHENTICATED_WORDS_MAX {
@@ -109,26 +114,37 @@ impl Parser {
     }
 
     /// Parses the strings of the array. Once all strings have arrived, moves them from `input` to `words` and returns `true`.
-    fn parse_strings(&mut self, input: &mut BytesMut, words: &mut Vec<Bytes>) -> Result<bool, ProtocolError> {
+    fn parse_strings(
+        &mut self,
+        input: &mut BytesMut,
+        words: &mut Vec<Bytes>,
+    ) -> Result<bool, ProtocolError> {
         while self.word_ranges.len() < self.announced.unwrap_or(0) {
             let rest = &input[self.position..];
             if rest.first().is_some_and(|kind| *kind != b'$') {
-                return Err(ProtocolError(format!("expected '$', got '{}'", rest[0].escape_ascii())));
+                return Err(ProtocolError(format!(
+                    "expected '$', got '{}'",
+                    rest[0].escape_ascii()
+                )));
             }
             match decode_range(rest) {
                 Ok(Some((RangeFrame::BulkString((start, end)), length))) => {
                     self.check_unauthenticated_string(end - start)?;
-                    self.word_ranges.push(self.position + start..self.position + end);
+                    self.word_ranges
+                        .push(self.position + start..self.position + end);
                     self.position += length;
                 }
                 Ok(None) => {
                     let head = header_line(rest, "too big bulk count string")?;
-                    let length = head.and_then(|head| usize::try_from(integer::parse(&head[1..])?).ok());
+                    let length =
+                        head.and_then(|head| usize::try_from(integer::parse(&head[1..])?).ok());
                     if length.is_some_and(|length| length > STRING_BYTES_MAX) {
                         return Err(ProtocolError("invalid bulk length".into()));
                     }
                     self.check_unauthenticated_string(length.unwrap_or(0))?;
-                    return self.check_command_size(input.len().max(length.unwrap_or(0))).map(|()| false);
+                    return self
+                        .check_command_size(input.len().max(length.unwrap_or(0)))
+                        .map(|()| false);
                 }
                 _ => return Err(ProtocolError("invalid bulk length".into())),
             }
@@ -136,7 +152,11 @@ impl Parser {
         self.check_command_size(self.position)?;
         self.is_oversized = self.position > self.request_bytes_max;
         let command = input.split_to(self.position).freeze();
-        words.extend(self.word_ranges.drain(..).map(|position| command.slice(position)));
+        words.extend(
+            self.word_ranges
+                .drain(..)
+                .map(|position| command.slice(position)),
+        );
         self.word_ranges.shrink_to(WORDS_KEPT);
         (self.announced, self.position) = (None, 0);
         Ok(true)
@@ -153,11 +173,18 @@ impl Parser {
         if self.is_unauthenticated && bytes > LINE_BYTES_MAX {
             return Err(ProtocolError("unauthenticated command length".into()));
         }
-        if bytes <= self.input_bytes_max { Ok(()) } else { Err(ProtocolError(self.size_limit())) }
+        if bytes <= self.input_bytes_max {
+            Ok(())
+        } else {
+            Err(ProtocolError(self.size_limit()))
+        }
     }
 
     fn size_limit(&self) -> String {
-        format!("a command is limited to {} bytes (--request-bytes-max)", self.request_bytes_max)
+        format!(
+            "a command is limited to {} bytes (--request-bytes-max)",
+            self.request_bytes_max
+        )
     }
 }
 
@@ -176,10 +203,15 @@ fn inline_command(input: &mut BytesMut, words: &mut Vec<Bytes>) -> Result<bool, 
     let window = &input[..input.len().min(LINE_BYTES_MAX)];
     let Some(end) = window.iter().position(|byte| *byte == b'\n') else {
         let too_long = window.len() == LINE_BYTES_MAX;
-        return if too_long { Err(ProtocolError("too big inline request".into())) } else { Ok(false) };
+        return if too_long {
+            Err(ProtocolError("too big inline request".into()))
+        } else {
+            Ok(false)
+        };
     };
     let line = input.split_to(end + 1).freeze();
-    *words = inline::words(&line).ok_or_else(|| ProtocolError("unbalanced quotes in request".into()))?;
+    *words =
+        inline::words(&line).ok_or_else(|| ProtocolError("unbalanced quotes in request".into()))?;
     Ok(true)
 }
 

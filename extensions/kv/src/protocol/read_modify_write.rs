@@ -27,9 +27,16 @@ pub(crate) struct ReadModifyWrite {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Change {
     /// EXPIRE and its variants with conditions. All conditions must hold.
-    Expire { millis: i64, conditions: Vec<ExpireIf> },
+    Expire {
+        millis: i64,
+        conditions: Vec<ExpireIf>,
+    },
     /// SETRANGE.
-    Overwrite { offset: usize, part: Bytes, value_bytes_max: usize },
+    Overwrite {
+        offset: usize,
+        part: Bytes,
+        value_bytes_max: usize,
+    },
     /// INCRBYFLOAT.
     Add(Decimal),
 }
@@ -64,14 +71,19 @@ impl ReadModifyWrite {
     /// The caller must hold back later commands of the connection until this function returns.
     pub(crate) async fn execute(self, node: Node<Store>) -> Result<(Index, Reply), Error> {
         for _ in 0..ATTEMPTS_MAX {
-            let current =
-                read_values(&node, vec![self.key.clone()]).await?.pop().and_then(|(_, value)| value);
+            let current = read_values(&node, vec![self.key.clone()])
+                .await?
+                .pop()
+                .and_then(|(_, value)| value);
             let (step, reply) = match self.decide(current.as_ref(), wall_time()) {
                 (Some(step), reply) => (step, reply),
                 (None, reply) => return Ok((Index::ZERO, reply)),
             };
             let watched = vec![(self.key.clone(), current.map(|value| value.version))];
-            let command = Command::Transaction { watched, steps: vec![step] };
+            let command = Command::Transaction {
+                watched,
+                steps: vec![step],
+            };
             let (index, response) = node.propose_indexed(command).await?;
             if response != Response::Aborted {
                 return Ok((index, reply));
@@ -87,18 +99,25 @@ impl ReadModifyWrite {
             Change::Expire { millis, conditions } => {
                 let end = LogTime(now.0.saturating_add_signed(*millis));
                 let holds = |current: &Value| {
-                    conditions.iter().all(|condition| condition.holds(current.expires_at, end))
+                    conditions
+                        .iter()
+                        .all(|condition| condition.holds(current.expires_at, end))
                 };
                 let applies = current.is_some_and(holds);
-                let step = Step::Expire { key: self.key.clone(), millis: *millis };
+                let step = Step::Expire {
+                    key: self.key.clone(),
+                    millis: *millis,
+                };
                 Ok((applies.then_some(step), Reply::Integer(applies.into())))
             }
-            Change::Overwrite { offset, part, value_bytes_max } => {
-                overwritten(current, *offset, part, *value_bytes_max).map(|value| {
-                    let length = Reply::count(value.len());
-                    ((!part.is_empty()).then(|| self.replacement(value)), length)
-                })
-            }
+            Change::Overwrite {
+                offset,
+                part,
+                value_bytes_max,
+            } => overwritten(current, *offset, part, *value_bytes_max).map(|value| {
+                let length = Reply::count(value.len());
+                ((!part.is_empty()).then(|| self.replacement(value)), length)
+            }),
             Change::Add(delta) => added(current, *delta).map(|sum| {
                 let sum = Bytes::from(sum.to_string());
                 (Some(self.replacement(sum.clone())), Reply::Bulk(sum))
@@ -110,7 +129,13 @@ impl ReadModifyWrite {
     /// Returns a step that sets the key to `value` and keeps its TTL.
     fn replacement(&self, value: Bytes) -> Step {
         let (condition, lifetime, answer) = (Condition::Always, Lifetime::Kept, SetAnswer::Done);
-        Step::Set(Set { key: self.key.clone(), value, condition, lifetime, answer })
+        Step::Set(Set {
+            key: self.key.clone(),
+            value,
+            condition,
+            lifetime,
+            answer,
+        })
     }
 }
 
@@ -124,7 +149,10 @@ fn overwritten(
     if part.is_empty() {
         return Ok(before);
     }
-    let end = offset.checked_add(part.len()).filter(|end| *end <= bytes_max).ok_or(Reply::TOO_LONG)?;
+    let end = offset
+        .checked_add(part.len())
+        .filter(|end| *end <= bytes_max)
+        .ok_or(Reply::TOO_LONG)?;
     let mut value = before.to_vec();
     value.resize(end.max(value.len()), 0);
     value[offset..end].copy_from_slice(part);
@@ -132,8 +160,13 @@ fn overwritten(
 }
 
 fn added(current: Option<&Value>, delta: Decimal) -> Result<Decimal, Reply> {
-    let before = current.map_or(Some(Decimal::default()), |current| Decimal::parse(&current.bytes));
-    before.ok_or(Reply::NOT_A_FLOAT)?.plus(delta).ok_or(Reply::NOT_A_FLOAT)
+    let before = current.map_or(Some(Decimal::default()), |current| {
+        Decimal::parse(&current.bytes)
+    });
+    before
+        .ok_or(Reply::NOT_A_FLOAT)?
+        .plus(delta)
+        .ok_or(Reply::NOT_A_FLOAT)
 }
 
 /// Reads `keys` linearizably. If a key has expired by the wall clock but not by log time, first advances log time by proposing a query.
@@ -142,13 +175,18 @@ pub(crate) async fn read_values(
     keys: Vec<Bytes>,
 ) -> Result<Vec<(Bytes, Option<Value>)>, Error> {
     let requested = keys.clone();
-    let current = node.read(move |store| store.get_many(requested, wall_time())).await?;
+    let current = node
+        .read(move |store| store.get_many(requested, wall_time()))
+        .await?;
     if let Ok(current) = current {
         return Ok(current);
     }
-    node.propose_indexed(Step::Query(Query::Exists(keys.clone())).into()).await?;
+    node.propose_indexed(Step::Query(Query::Exists(keys.clone())).into())
+        .await?;
     // If this member's clock is still ahead of the log, log time decides.
-    let current = node.read(move |store| store.get_many(keys, LogTime::ZERO)).await?;
+    let current = node
+        .read(move |store| store.get_many(keys, LogTime::ZERO))
+        .await?;
     Ok(current.unwrap_or_default())
 }
 
@@ -156,13 +194,20 @@ pub(crate) async fn read_values(
 mod tests {
     use super::*;
 
-    fn decided(change: Change, current: Option<(&'static str, Option<u64>)>) -> (Option<Step>, Reply) {
+    fn decided(
+        change: Change,
+        current: Option<(&'static str, Option<u64>)>,
+    ) -> (Option<Step>, Reply) {
         let value = |(text, end): (&'static str, Option<u64>)| Value {
             bytes: text.into(),
             expires_at: end.map(LogTime),
             version: 1,
         };
-        ReadModifyWrite { key: "k".into(), change }.decide(current.map(value).as_ref(), LogTime(1000))
+        ReadModifyWrite {
+            key: "k".into(),
+            change,
+        }
+        .decide(current.map(value).as_ref(), LogTime(1000))
     }
 
     #[test]
@@ -181,7 +226,10 @@ mod tests {
             (&[HasTtl, Earlier], Some(1501), true),
         ];
         for (conditions, end, applies) in table {
-            let change = Change::Expire { millis: 500, conditions: conditions.to_vec() };
+            let change = Change::Expire {
+                millis: 500,
+                conditions: conditions.to_vec(),
+            };
             let (step, reply) = decided(change, Some(("v", end)));
             assert_eq!(
                 (step.is_some(), reply),
@@ -190,7 +238,13 @@ mod tests {
             );
         }
         assert_eq!(
-            decided(Change::Expire { millis: 500, conditions: vec![Earlier] }, None),
+            decided(
+                Change::Expire {
+                    millis: 500,
+                    conditions: vec![Earlier]
+                },
+                None
+            ),
             (None, Reply::Integer(0))
         );
     }

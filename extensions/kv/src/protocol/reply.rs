@@ -40,7 +40,8 @@ pub(crate) enum Protocol {
 impl Reply {
     pub(crate) const OK: Self = Self::Simple("OK");
     pub(crate) const SYNTAX_ERROR: Self = Self::fixed("ERR syntax error");
-    pub(crate) const NOT_AN_INTEGER: Self = Self::fixed("ERR value is not an integer or out of range");
+    pub(crate) const NOT_AN_INTEGER: Self =
+        Self::fixed("ERR value is not an integer or out of range");
     pub(crate) const NOT_A_FLOAT: Self = Self::fixed("ERR value is not a valid float");
     pub(crate) const TOO_LONG: Self =
         Self::fixed("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
@@ -189,16 +190,29 @@ impl Reply {
 }
 
 /// Returns the explanation to append to a `NoLeader` error. Returns an empty string for other errors.
-pub(crate) fn no_leader_suffix(error: &Error, why_no_leader: impl FnOnce() -> Option<String>) -> String {
-    let Error::NoLeader { removed: None, .. } = error else { return String::new() };
-    let Some(reason) = why_no_leader() else { return String::new() };
-    let cut = if reason.len() > REASON_BYTES_MAX { " ..." } else { "" };
+pub(crate) fn no_leader_suffix(
+    error: &Error,
+    why_no_leader: impl FnOnce() -> Option<String>,
+) -> String {
+    let Error::NoLeader { removed: None, .. } = error else {
+        return String::new();
+    };
+    let Some(reason) = why_no_leader() else {
+        return String::new();
+    };
+    let cut = if reason.len() > REASON_BYTES_MAX {
+        " ..."
+    } else {
+        ""
+    };
     format!("; {}{cut}", truncated(reason.as_bytes(), REASON_BYTES_MAX))
 }
 
 /// Returns the error for the command `name` with too few or too many arguments.
 pub(crate) fn wrong_arity(name: &str) -> Reply {
-    Reply::error(format!("ERR wrong number of arguments for '{name}' command"))
+    Reply::error(format!(
+        "ERR wrong number of arguments for '{name}' command"
+    ))
 }
 
 /// Returns at most the first `bytes_max` bytes, as text.
@@ -218,15 +232,38 @@ mod tests {
 
     #[test]
     fn write_each_reply_matches_resp2_and_resp3() {
-        let map = Reply::Map(vec![(Reply::text("a"), Reply::Integer(-1)), (Reply::text("b"), Reply::Nil)]);
+        let map = Reply::Map(vec![
+            (Reply::text("a"), Reply::Integer(-1)),
+            (Reply::text("b"), Reply::Nil),
+        ]);
         let table = [
             (Reply::OK, "+OK\r\n", "+OK\r\n"),
-            (Reply::Integer(999_999_999_999_999_999), ":999999999999999999\r\n", ":999999999999999999\r\n"),
-            (Reply::text("ab\r\n"), "$4\r\nab\r\n\r\n", "$4\r\nab\r\n\r\n"),
+            (
+                Reply::Integer(999_999_999_999_999_999),
+                ":999999999999999999\r\n",
+                ":999999999999999999\r\n",
+            ),
+            (
+                Reply::text("ab\r\n"),
+                "$4\r\nab\r\n\r\n",
+                "$4\r\nab\r\n\r\n",
+            ),
             (Reply::error("ERR a\r\nb"), "-ERR a  b\r\n", "-ERR a  b\r\n"),
-            (Reply::Array(vec![Reply::Nil]), "*1\r\n$-1\r\n", "*1\r\n_\r\n"),
-            (Reply::Set(vec![Reply::OK]), "*1\r\n+OK\r\n", "~1\r\n+OK\r\n"),
-            (map, "*4\r\n$1\r\na\r\n:-1\r\n$1\r\nb\r\n$-1\r\n", "%2\r\n$1\r\na\r\n:-1\r\n$1\r\nb\r\n_\r\n"),
+            (
+                Reply::Array(vec![Reply::Nil]),
+                "*1\r\n$-1\r\n",
+                "*1\r\n_\r\n",
+            ),
+            (
+                Reply::Set(vec![Reply::OK]),
+                "*1\r\n+OK\r\n",
+                "~1\r\n+OK\r\n",
+            ),
+            (
+                map,
+                "*4\r\n$1\r\na\r\n:-1\r\n$1\r\nb\r\n$-1\r\n",
+                "%2\r\n$1\r\na\r\n:-1\r\n$1\r\nb\r\n_\r\n",
+            ),
         ];
         for (reply, resp2, resp3) in table {
             assert_eq!(written(&reply, Protocol::Resp2), resp2);
@@ -242,8 +279,24 @@ mod tests {
         };
         assert_eq!(first_word(Error::StorageFull), "CLUSTERDOWN");
         assert_eq!(first_word(Error::Busy { bytes_max: 1 }), "CLUSTERDOWN");
-        assert_eq!(first_word(Error::Stopped { cause: "it was asked to".into() }), "CLUSTERDOWN");
-        assert_eq!(first_word(Error::OutcomeUnknown { reason: "the leader is gone" }), "TIMEOUT");
-        assert_eq!(first_word(Error::TooLarge { bytes: 2, bytes_max: 1 }), "ERR");
+        assert_eq!(
+            first_word(Error::Stopped {
+                cause: "it was asked to".into()
+            }),
+            "CLUSTERDOWN"
+        );
+        assert_eq!(
+            first_word(Error::OutcomeUnknown {
+                reason: "the leader is gone"
+            }),
+            "TIMEOUT"
+        );
+        assert_eq!(
+            first_word(Error::TooLarge {
+                bytes: 2,
+                bytes_max: 1
+            }),
+            "ERR"
+        );
     }
 }

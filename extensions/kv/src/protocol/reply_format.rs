@@ -52,7 +52,13 @@ fn byte_range(value: &Bytes, first: i64, last: i64) -> Bytes {
     if first < 0 && last < 0 && first > last {
         return Bytes::new();
     }
-    let position = |from_end: i64| if from_end < 0 { (length + from_end).max(0) } else { from_end };
+    let position = |from_end: i64| {
+        if from_end < 0 {
+            (length + from_end).max(0)
+        } else {
+            from_end
+        }
+    };
     let (first, last) = (position(first), position(last).min(length - 1));
     match (usize::try_from(first), usize::try_from(last)) {
         (Ok(first), Ok(last)) if first <= last => value.slice(first..=last),

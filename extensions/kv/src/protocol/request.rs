@@ -48,6 +48,9 @@ pub(crate) struct Composed {
 impl From<Composed> for Command {
     fn from(composed: Composed) -> Self {
         let watched = composed.absent.into_iter().map(|key| (key, None)).collect();
-        Self::Transaction { watched, steps: composed.steps }
+        Self::Transaction {
+            watched,
+            steps: composed.steps,
+        }
     }
 }

@@ -49,7 +49,8 @@ pub(crate) enum QueuedReply {
     Steps(usize, ReplyFormat),
 }
 
-const EXEC_ABORTED: Reply = Reply::fixed("EXECABORT Transaction discarded because of previous errors.");
+const EXEC_ABORTED: Reply =
+    Reply::fixed("EXECABORT Transaction discarded because of previous errors.");
 
 fn error(text: &'static str) -> Request {
     Request::Ready(Reply::Error(text.into()))
@@ -64,7 +65,9 @@ impl Transaction {
                 *open = Some(Queue::default());
                 Request::Ready(Reply::OK)
             }
-            (None, Request::TransactionControl(TransactionControl::Exec)) => error("ERR EXEC without MULTI"),
+            (None, Request::TransactionControl(TransactionControl::Exec)) => {
+                error("ERR EXEC without MULTI")
+            }
             (None, Request::TransactionControl(TransactionControl::Discard)) => {
                 error("ERR DISCARD without MULTI")
             }
@@ -81,7 +84,11 @@ impl Transaction {
             }
             (open, Request::TransactionControl(TransactionControl::Exec)) => {
                 let queue = open.take().unwrap_or_default();
-                if queue.failed { Request::Abort(EXEC_ABORTED) } else { Request::Execute(queue) }
+                if queue.failed {
+                    Request::Abort(EXEC_ABORTED)
+                } else {
+                    Request::Execute(queue)
+                }
             }
             (Some(queue), request) => queue.push(request, bytes, limits),
         }
@@ -94,7 +101,8 @@ impl Queue {
         if self.bytes > limits.request_bytes_max {
             self.failed = true;
             let bytes_max = limits.request_bytes_max;
-            let text = format!("ERR a transaction takes at most {bytes_max} bytes of commands; split it");
+            let text =
+                format!("ERR a transaction takes at most {bytes_max} bytes of commands; split it");
             return Request::Ready(Reply::error(text));
         }
         let queued_reply = match request {
@@ -117,7 +125,10 @@ impl Queue {
             Request::Session(words) if words[0].eq_ignore_ascii_case(b"quit") => {
                 return Request::Session(words);
             }
-            Request::Session(_) | Request::Admin(_) | Request::Composed(_) | Request::ReadModifyWrite(_) => {
+            Request::Session(_)
+            | Request::Admin(_)
+            | Request::Composed(_)
+            | Request::ReadModifyWrite(_) => {
                 self.failed = true;
                 return error("ERR Command not allowed inside a transaction");
             }
@@ -133,17 +144,26 @@ impl Queue {
 }
 
 /// Builds the reply to EXEC, with an element for each queued command.
-pub(crate) fn exec_reply(queued_replies: Vec<QueuedReply>, response: Response, time: LogTime) -> Reply {
-    let Response::Many(responses) = response else { return response.into() };
+pub(crate) fn exec_reply(
+    queued_replies: Vec<QueuedReply>,
+    response: Response,
+    time: LogTime,
+) -> Reply {
+    let Response::Many(responses) = response else {
+        return response.into();
+    };
     let mut responses = responses.into_iter();
-    let replies = queued_replies.into_iter().map(|queued_reply| match queued_reply {
-        QueuedReply::Known(reply) => reply,
-        QueuedReply::Step(reply_format) => {
-            reply_format.reply(responses.next().unwrap_or(Response::Nil), time)
-        }
-        QueuedReply::Steps(count, reply_format) => {
-            reply_format.reply(Response::Many(responses.by_ref().take(count).collect()), time)
-        }
-    });
+    let replies = queued_replies
+        .into_iter()
+        .map(|queued_reply| match queued_reply {
+            QueuedReply::Known(reply) => reply,
+            QueuedReply::Step(reply_format) => {
+                reply_format.reply(responses.next().unwrap_or(Response::Nil), time)
+            }
+            QueuedReply::Steps(count, reply_format) => reply_format.reply(
+                Response::Many(responses.by_ref().take(count).collect()),
+                time,
+            ),
+        });
     Reply::Array(replies.collect())
 }

@@ -72,7 +72,10 @@ pub(crate) fn set_for(words: &Words<'_>) -> Parsed {
         _ => ("psetex", Unit::Millis),
     };
     let lifetime = Lifetime::Millis(Expiry::In(unit).lifetime(&words.list[2], command)?);
-    Ok(Request::Step(Step::Set(Set { lifetime, ..words.plain_set(3)? })))
+    Ok(Request::Step(Step::Set(Set {
+        lifetime,
+        ..words.plain_set(3)?
+    })))
 }
 
 /// Parses EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT, with the arguments `key time [NX | XX | GT | LT]`.
@@ -89,7 +92,10 @@ pub(crate) fn expire(words: &Words<'_>) -> Parsed {
     if conditions.is_empty() {
         return Ok(Request::Step(Step::Expire { key, millis }));
     }
-    Ok(Request::ReadModifyWrite(ReadModifyWrite { key, change: Change::Expire { millis, conditions } }))
+    Ok(Request::ReadModifyWrite(ReadModifyWrite {
+        key,
+        change: Change::Expire { millis, conditions },
+    }))
 }
 
 fn conditions(words: &[Bytes]) -> Result<Vec<ExpireIf>, Reply> {
@@ -98,17 +104,26 @@ fn conditions(words: &[Bytes]) -> Result<Vec<ExpireIf>, Reply> {
         b"xx" => Ok(ExpireIf::HasTtl),
         b"gt" => Ok(ExpireIf::Later),
         b"lt" => Ok(ExpireIf::Earlier),
-        _ => Err(Reply::error(format!("ERR Unsupported option {}", String::from_utf8_lossy(word)))),
+        _ => Err(Reply::error(format!(
+            "ERR Unsupported option {}",
+            String::from_utf8_lossy(word)
+        ))),
     };
     let conditions = words.iter().map(condition).collect::<Result<Vec<_>, _>>()?;
     let has = |condition| conditions.contains(&condition);
-    if has(ExpireIf::NoTtl) && conditions.iter().any(|condition| *condition != ExpireIf::NoTtl) {
+    if has(ExpireIf::NoTtl)
+        && conditions
+            .iter()
+            .any(|condition| *condition != ExpireIf::NoTtl)
+    {
         return Err(Reply::Error(
             "ERR NX and XX, GT or LT options at the same time are not compatible".into(),
         ));
     }
     if has(ExpireIf::Later) && has(ExpireIf::Earlier) {
-        return Err(Reply::Error("ERR GT and LT options at the same time are not compatible".into()));
+        return Err(Reply::Error(
+            "ERR GT and LT options at the same time are not compatible".into(),
+        ));
     }
     Ok(conditions)
 }
@@ -124,7 +139,8 @@ pub(crate) fn get_and_expire(words: &Words<'_>) -> Parsed {
             persists = true;
             continue;
         }
-        let form = Expiry::of_option(&option).filter(|form| expiry.is_none_or(|(before, _)| before == *form));
+        let form = Expiry::of_option(&option)
+            .filter(|form| expiry.is_none_or(|(before, _)| before == *form));
         let form = form.filter(|_| !persists).ok_or(Reply::SYNTAX_ERROR)?;
         expiry = Some((form, options.next().ok_or(Reply::SYNTAX_ERROR)?));
     }
@@ -133,16 +149,29 @@ pub(crate) fn get_and_expire(words: &Words<'_>) -> Parsed {
         None => Step::Persist { key: key.clone() },
         Some((expiry, word)) => {
             let millis = i64::try_from(expiry.lifetime(word, "getex")?).unwrap_or(i64::MAX);
-            Step::Expire { key: key.clone(), millis }
+            Step::Expire {
+                key: key.clone(),
+                millis,
+            }
         }
     };
     let steps = vec![Step::Query(Query::Get(key)), change];
-    Ok(Request::Composed(Composed { absent: Vec::new(), steps, reply_format: ReplyFormat::First }))
+    Ok(Request::Composed(Composed {
+        absent: Vec::new(),
+        steps,
+        reply_format: ReplyFormat::First,
+    }))
 }
 
 /// Parses TTL and PTTL.
 pub(crate) fn time_to_live(words: &Words<'_>, unit: Unit, reply_format: ReplyFormat) -> Parsed {
-    Ok(Request::Query(Query::TimeToLive { key: words.key(1)?, unit }, reply_format))
+    Ok(Request::Query(
+        Query::TimeToLive {
+            key: words.key(1)?,
+            unit,
+        },
+        reply_format,
+    ))
 }
 
 /// Parses EXPIRETIME and PEXPIRETIME.

@@ -4,7 +4,10 @@ use crate::protocol::reply::{Reply, truncated};
 
 /// Each missing feature, as the error names it, and its commands.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("scripts and functions", "eval evalsha eval_ro evalsha_ro script fcall fcall_ro function"),
+    (
+        "scripts and functions",
+        "eval evalsha eval_ro evalsha_ro script fcall fcall_ro function",
+    ),
     (
         "publish and subscribe",
         "subscribe psubscribe ssubscribe unsubscribe punsubscribe sunsubscribe publish spublish pubsub",
@@ -34,7 +37,10 @@ const UNSUPPORTED: &[(&str, &str)] = &[
         "streams",
         "xadd xread xreadgroup xrange xrevrange xlen xdel xtrim xack xgroup xinfo xpending xclaim xautoclaim xsetid",
     ),
-    ("bits", "setbit getbit bitcount bitpos bitop bitfield bitfield_ro"),
+    (
+        "bits",
+        "setbit getbit bitcount bitpos bitop bitfield bitfield_ro",
+    ),
     ("HyperLogLogs", "pfadd pfcount pfmerge"),
     ("databases but 0", "move swapdb"),
     (
@@ -56,14 +62,24 @@ const UNSUPPORTED: &[(&str, &str)] = &[
         "monitor slowlog latency memory object debug",
     ),
     ("command that stops it; end the process", "shutdown"),
-    ("command that resets a connection; open a new connection", "reset"),
+    (
+        "command that resets a connection; open a new connection",
+        "reset",
+    ),
 ];
 
 /// Returns the error for the command `name`, if `name` is a known but unsupported Redis command.
 pub(crate) fn error_for(name: &[u8]) -> Option<Reply> {
-    let contains_name =
-        |commands: &str| commands.split(' ').any(|command| command.as_bytes().eq_ignore_ascii_case(name));
-    let (feature, _) = UNSUPPORTED.iter().find(|(_, commands)| contains_name(commands))?;
+    let contains_name = |commands: &str| {
+        commands
+            .split(' ')
+            .any(|command| command.as_bytes().eq_ignore_ascii_case(name))
+    };
+    let (feature, _) = UNSUPPORTED
+        .iter()
+        .find(|(_, commands)| contains_name(commands))?;
     let name = truncated(name, name.len());
-    Some(Reply::error(format!("ERR unknown command '{name}': this server has no {feature}")))
+    Some(Reply::error(format!(
+        "ERR unknown command '{name}': this server has no {feature}"
+    )))
 }

@@ -33,11 +33,16 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max, charged_bytes: AtomicUsize::new(0), stall_timeout: STALL_TIMEOUT }
+        Self {
+            bytes_max,
+            charged_bytes: AtomicUsize::new(0),
+            stall_timeout: STALL_TIMEOUT,
+        }
     }
 
     fn free_bytes(&self) -> usize {
-        self.bytes_max.saturating_sub(self.charged_bytes.load(Relaxed))
+        self.bytes_max
+            .saturating_sub(self.charged_bytes.load(Relaxed))
     }
 
     /// Completes when the budget is exhausted, but not before `from`.
@@ -64,7 +69,13 @@ pub(crate) struct ReplyBuffer {
 
 impl ReplyBuffer {
     pub(crate) fn new(backlog: Arc<Backlog>) -> Self {
-        Self { bytes: BytesMut::new(), is_unflushed: false, charged_bytes: 0, backlog, stalled_since: None }
+        Self {
+            bytes: BytesMut::new(),
+            is_unflushed: false,
+            charged_bytes: 0,
+            backlog,
+            stalled_since: None,
+        }
     }
 
     /// Returns whether all replies have been written and flushed.
@@ -76,7 +87,11 @@ impl ReplyBuffer {
     /// `is_blocked` means that received commands cannot start until replies leave the pipeline.
     pub(crate) fn bytes_max(&self, is_blocked: bool) -> usize {
         let bytes_max = UNCOUNTED_BYTES + self.charged_bytes + self.backlog.free_bytes();
-        if is_blocked { bytes_max } else { bytes_max.min(BATCH_BYTES) }
+        if is_blocked {
+            bytes_max
+        } else {
+            bytes_max.min(BATCH_BYTES)
+        }
     }
 
     /// Charges the current size of the buffer, less `UNCOUNTED_BYTES`, to the backlog.
@@ -84,7 +99,9 @@ impl ReplyBuffer {
         let charged_bytes = self.bytes.len().saturating_sub(UNCOUNTED_BYTES);
         if charged_bytes != self.charged_bytes {
             self.backlog.charged_bytes.fetch_add(charged_bytes, Relaxed);
-            self.backlog.charged_bytes.fetch_sub(self.charged_bytes, Relaxed);
+            self.backlog
+                .charged_bytes
+                .fetch_sub(self.charged_bytes, Relaxed);
             self.charged_bytes = charged_bytes;
         }
     }
@@ -93,7 +110,10 @@ impl ReplyBuffer {
     ///
     /// # Errors
     /// The socket's error, or [`CloseReason::Stalled`].
-    pub(crate) async fn write_to(&mut self, to: &mut (impl AsyncWrite + Unpin)) -> Result<(), CloseReason> {
+    pub(crate) async fn write_to(
+        &mut self,
+        to: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<(), CloseReason> {
         let since = *self.stalled_since.get_or_insert_with(Instant::now);
         let exceeds_allowance = self.bytes.len() >= UNCOUNTED_BYTES;
         tokio::select! {
@@ -133,7 +153,9 @@ async fn write(
 
 impl Drop for ReplyBuffer {
     fn drop(&mut self) {
-        self.backlog.charged_bytes.fetch_sub(self.charged_bytes, Relaxed);
+        self.backlog
+            .charged_bytes
+            .fetch_sub(self.charged_bytes, Relaxed);
     }
 }
 
@@ -158,8 +180,14 @@ mod tests {
         let mut replies = filled(&Arc::new(Backlog::new(1000)), 15);
         let interrupted = timeout(Duration::ZERO, replies.write_to(&mut server)).await;
         assert!(interrupted.is_err() && replies.bytes.is_empty() && !replies.is_empty());
-        client.read_exact(&mut [0; 10]).await.expect("there are ten bytes to read");
-        replies.write_to(&mut server).await.expect("the pipe has free space");
+        client
+            .read_exact(&mut [0; 10])
+            .await
+            .expect("there are ten bytes to read");
+        replies
+            .write_to(&mut server)
+            .await
+            .expect("the pipe has free space");
         assert!(replies.is_empty());
         let rest = timeout(Duration::ZERO, client.read_exact(&mut [0; 5])).await;
         assert!(rest.is_ok(), "the rest is there");
@@ -176,28 +204,52 @@ mod tests {
             })
             .collect();
         let buffered: usize = clients.iter().map(|client| client.bytes.len()).sum();
-        assert_eq!(buffered, BYTES_MAX + clients.len() * (16 << 10), "the limit that --help documents");
+        assert_eq!(
+            buffered,
+            BYTES_MAX + clients.len() * (16 << 10),
+            "the limit that --help documents"
+        );
     }
 
     #[tokio::test]
     async fn stalled_client_with_exhausted_backlog_is_disconnected() {
         const LONG: Duration = Duration::from_secs(60);
         let stall_timeout = Duration::from_millis(1);
-        let backlog = Arc::new(Backlog { stall_timeout, ..Backlog::new(1000) });
+        let backlog = Arc::new(Backlog {
+            stall_timeout,
+            ..Backlog::new(1000)
+        });
         let (mut client, mut server) = duplex(10);
         let mut first = filled(&backlog, UNCOUNTED_BYTES + 600);
         assert_eq!(first.bytes_max(true), UNCOUNTED_BYTES + 1000);
-        first.write_to(&mut server).await.expect("the pipe accepts 10 bytes");
+        first
+            .write_to(&mut server)
+            .await
+            .expect("the pipe accepts 10 bytes");
         assert!(
-            timeout(stall_timeout * 50, first.write_to(&mut server)).await.is_err(),
+            timeout(stall_timeout * 50, first.write_to(&mut server))
+                .await
+                .is_err(),
             "the backlog has free space"
         );
 
         let second = filled(&backlog, UNCOUNTED_BYTES + 500);
-        assert_eq!(second.bytes_max(true), UNCOUNTED_BYTES + 500, "the backlog is exhausted");
-        client.read_exact(&mut [0; 10]).await.expect("bytes are available");
-        first.write_to(&mut server).await.expect("the pipe accepts bytes");
-        let ended = timeout(LONG, first.write_to(&mut server)).await.expect("the stall timeout expires");
+        assert_eq!(
+            second.bytes_max(true),
+            UNCOUNTED_BYTES + 500,
+            "the backlog is exhausted"
+        );
+        client
+            .read_exact(&mut [0; 10])
+            .await
+            .expect("bytes are available");
+        first
+            .write_to(&mut server)
+            .await
+            .expect("the pipe accepts bytes");
+        let ended = timeout(LONG, first.write_to(&mut server))
+            .await
+            .expect("the stall timeout expires");
         assert!(matches!(ended, Err(CloseReason::Stalled)));
         drop(first);
         assert_eq!(second.bytes_max(true), UNCOUNTED_BYTES + 1000);

@@ -86,11 +86,17 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
                 Poll::Ready(())
             })
             .await;
-            let is_done = self.replies.is_empty() && self.pipeline.is_empty() && self.held_back.is_none();
+            let is_done =
+                self.replies.is_empty() && self.pipeline.is_empty() && self.held_back.is_none();
             match self.state {
                 State::Http => return Err(CloseReason::Http),
-                State::InputClosed | State::Closing if is_done => return Ok(close(self.from, self.to).await?),
-                _ => self.wait().await.map_err(|reason| self.close_reason(reason))?,
+                State::InputClosed | State::Closing if is_done => {
+                    return Ok(close(self.from, self.to).await?);
+                }
+                _ => self
+                    .wait()
+                    .await
+                    .map_err(|reason| self.close_reason(reason))?,
             }
         }
     }
@@ -98,7 +104,9 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
     /// Reports a timeout of the socket as a stall if replies are unread. Linux closes such a connection after `TCP_USER_TIMEOUT`.
     fn close_reason(&self, reason: CloseReason) -> CloseReason {
         match reason {
-            CloseReason::Io(error) if error.kind() == io::ErrorKind::TimedOut && !self.replies.is_empty() => {
+            CloseReason::Io(error)
+                if error.kind() == io::ErrorKind::TimedOut && !self.replies.is_empty() =>
+            {
                 CloseReason::Stalled
             }
             reason => reason,
@@ -112,7 +120,12 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
             self.pipeline.send_batch();
             let (is_blocked, in_flight) = (self.is_blocked(), self.pipeline.len());
             let bytes_max = self.reply_bytes_max();
-            self.pipeline.collect_replies(cx, self.session.protocol, &mut self.replies.bytes, bytes_max);
+            self.pipeline.collect_replies(
+                cx,
+                self.session.protocol,
+                &mut self.replies.bytes,
+                bytes_max,
+            );
             if !is_blocked || self.pipeline.len() == in_flight {
                 break;
             }
@@ -128,7 +141,12 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
     /// Returns whether another command may start. An unauthenticated client has at most 1 command in flight.
     fn has_capacity(&self) -> bool {
         let is_unauthenticated = self.session.permission.is_none();
-        self.pipeline.len() < if is_unauthenticated { 1 } else { self.server.limits.pipeline_depth_max }
+        self.pipeline.len()
+            < if is_unauthenticated {
+                1
+            } else {
+                self.server.limits.pipeline_depth_max
+            }
     }
 
     /// Returns the size at which replies are written before more are collected. An unauthenticated client cannot use the shared budget.
@@ -142,7 +160,9 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
 
     fn start_commands(&mut self, cx: &mut Context<'_>) {
         while self.has_capacity() {
-            let Some(request) = self.held_back.take().or_else(|| self.next_request()) else { break };
+            let Some(request) = self.held_back.take().or_else(|| self.next_request()) else {
+                break;
+            };
             let request = match request {
                 Request::Session(words) if self.pipeline.is_empty() => {
                     let reply = self.session.execute(&words, self.server);
@@ -182,7 +202,9 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
                 self.server.commands.fetch_add(1, Ordering::Relaxed);
                 let request = match self.parser.rejection() {
                     Some(reply) => Request::Rejected(reply),
-                    None => self.session.admit(Request::parse(&self.words, &self.server.limits)),
+                    None => self
+                        .session
+                        .admit(Request::parse(&self.words, &self.server.limits)),
                 };
                 let bytes = self.words.iter().map(Bytes::len).sum();
                 // Releases the slices of the input buffer, so that the buffer can be reused.
@@ -199,8 +221,10 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
 
     /// Waits until the client accepts replies, a command completes, or input arrives for which there is capacity.
     async fn wait(&mut self) -> Result<(), CloseReason> {
-        let (writes, collects) =
-            (!self.replies.is_empty(), self.replies.bytes.len() < self.reply_bytes_max());
+        let (writes, collects) = (
+            !self.replies.is_empty(),
+            self.replies.bytes.len() < self.reply_bytes_max(),
+        );
         // With a full pipeline, read only enough to detect a further command.
         let can_start = self.held_back.is_none() && self.has_capacity();
         let reads = self.state == State::Open && (can_start || self.input.len() < READ_BYTES);
@@ -237,7 +261,9 @@ pub(crate) async fn close(
     to.shutdown().await?;
     let mut sink = tokio::io::sink();
     let drain = tokio::io::copy(&mut from, &mut sink);
-    timeout(LINGER, drain).await.map_or(Ok(()), |copied| copied.map(drop))
+    timeout(LINGER, drain)
+        .await
+        .map_or(Ok(()), |copied| copied.map(drop))
 }
 
 #[cfg(test)]
@@ -253,16 +279,26 @@ mod tests {
     #[tokio::test]
     async fn unauthenticated_client_buffers_few_replies() {
         let [node] = local::cluster(Store::default).expect("the start succeeds");
-        let server = Arc::new(Server::new(node, Limits::default(), Passwords::default(), 0));
+        let server = Arc::new(Server::new(
+            node,
+            Limits::default(),
+            Passwords::default(),
+            0,
+        ));
         let session = Session::new(1, None, None, credentials::internal::Admission::default());
         let mut connection = Connection::new(empty(), sink(), session, &server);
-        connection.input.extend_from_slice(&b"PING\r\n".repeat(100_000));
+        connection
+            .input
+            .extend_from_slice(&b"PING\r\n".repeat(100_000));
         connection.advance(&mut Context::from_waker(std::task::Waker::noop()));
         assert!((UNCOUNTED_BYTES..UNCOUNTED_BYTES + 100).contains(&connection.replies.bytes.len()));
         assert_eq!(connection.pipeline.len(), 1);
         let left = connection.input.len();
         assert!(connection.replies.write_to(&mut sink()).await.is_ok());
         connection.advance(&mut Context::from_waker(std::task::Waker::noop()));
-        assert!(connection.input.len() < left, "parsing resumes after the write");
+        assert!(
+            connection.input.len() < left,
+            "parsing resumes after the write"
+        );
     }
 }

@@ -39,7 +39,10 @@ mod tests {
 
     #[tokio::test]
     async fn throttled_handshakes_let_other_tasks_run() {
-        let (lock, steps) = (Arc::new(Mutex::new(())), Arc::new(std::sync::Mutex::new(String::new())));
+        let (lock, steps) = (
+            Arc::new(Mutex::new(())),
+            Arc::new(std::sync::Mutex::new(String::new())),
+        );
         let step = |name| {
             let steps = steps.clone();
             move || steps.lock().expect("the lock is not poisoned").push(name)

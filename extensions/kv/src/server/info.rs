@@ -16,8 +16,12 @@ pub(crate) const REDIS_VERSION: &str = "7.0.0";
 const ALL: [&str; 3] = ["all", "default", "everything"];
 
 fn is_wanted(section: &str, requested: &[Bytes]) -> bool {
-    let selects_section =
-        |word: &Bytes| [section].iter().chain(&ALL).any(|name| word.eq_ignore_ascii_case(name.as_bytes()));
+    let selects_section = |word: &Bytes| {
+        [section]
+            .iter()
+            .chain(&ALL)
+            .any(|name| word.eq_ignore_ascii_case(name.as_bytes()))
+    };
     requested.is_empty() || requested.iter().any(selects_section)
 }
 
@@ -38,7 +42,10 @@ pub(crate) fn info(requested: &[Bytes], server: &Arc<Server>) -> Reply {
         Arc::strong_count(server) - 1,
         server.limits.connections_max
     );
-    let memory = format!("# Memory\r\nused_memory:{}\r\n", resident_bytes().unwrap_or(0));
+    let memory = format!(
+        "# Memory\r\nused_memory:{}\r\n",
+        resident_bytes().unwrap_or(0)
+    );
     let stats = format!(
         "# Stats\r\ntotal_connections_received:{}\r\ntotal_commands_processed:{}\r\nacl_access_denied_auth:{}\r\n",
         server.connections_received.load(Relaxed),
@@ -63,7 +70,10 @@ pub(crate) fn info(requested: &[Bytes], server: &Arc<Server>) -> Reply {
         ("stats", stats),
         ("replication", replication),
     ];
-    let chosen = all.into_iter().filter(|(section, _)| is_wanted(section, requested)).map(|(_, text)| text);
+    let chosen = all
+        .into_iter()
+        .filter(|(section, _)| is_wanted(section, requested))
+        .map(|(_, text)| text);
     Reply::text(chosen.collect::<Vec<_>>().join("\r\n"))
 }
 
@@ -75,6 +85,12 @@ pub(crate) fn includes_keyspace(words: &[Bytes]) -> bool {
 /// Returns the resident memory of this process in bytes, on systems with `/proc`.
 fn resident_bytes() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.trim().strip_suffix(" kB")?.parse().ok().map(|kib: u64| kib << 10)
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    line.trim()
+        .strip_suffix(" kB")?
+        .parse()
+        .ok()
+        .map(|kib: u64| kib << 10)
 }

@@ -121,14 +121,22 @@ impl Server {
         if self.denied_log.try_acquire() {
             self.warn(
                 client,
-                format_args!("gave a wrong user or password; such attempts since the start: {denied}"),
+                format_args!(
+                    "gave a wrong user or password; such attempts since the start: {denied}"
+                ),
             );
         }
     }
 
     fn warn(&self, client: Option<SocketAddr>, event: fmt::Arguments<'_>) {
-        let client = client.map_or_else(|| "an unknown address".to_owned(), |address| address.to_string());
-        console::warn(format_args!("node {}: the client at {client} {event}", self.node.status().node));
+        let client = client.map_or_else(
+            || "an unknown address".to_owned(),
+            |address| address.to_string(),
+        );
+        console::warn(format_args!(
+            "node {}: the client at {client} {event}",
+            self.node.status().node
+        ));
     }
 }
 
@@ -145,9 +153,15 @@ pub(crate) async fn serve(
     passwords: Passwords,
     stopping: impl Future<Output = ()>,
 ) -> io::Result<ConnectionTasks<()>> {
-    let server = Arc::new(Server::new(node, limits, passwords, listener.local_addr()?.port()));
+    let server = Arc::new(Server::new(
+        node,
+        limits,
+        passwords,
+        listener.local_addr()?.port(),
+    ));
     let mut plain = PortListener::new(PLAIN_PORT, listener.into());
-    let mut encrypted = encrypted.map(|(listener, tls)| (PortListener::new(TLS_PORT, listener.into()), tls));
+    let mut encrypted =
+        encrypted.map(|(listener, tls)| (PortListener::new(TLS_PORT, listener.into()), tls));
     let mut clients = ConnectionTasks::new(PLAIN_PORT);
     let mut rejecting = JoinSet::new();
     let mut stopping = std::pin::pin!(stopping);
@@ -179,7 +193,9 @@ pub(crate) async fn serve(
 }
 
 /// Accepts a connection on the TLS listener. Never completes if there is no such listener.
-async fn accept_encrypted(encrypted: Option<&mut (PortListener, ListenerTls)>) -> (ByteStream, ListenerTls) {
+async fn accept_encrypted(
+    encrypted: Option<&mut (PortListener, ListenerTls)>,
+) -> (ByteStream, ListenerTls) {
     match encrypted {
         Some((listener, tls)) => (listener.accept().await, tls.clone()),
         None => pending().await,
@@ -195,10 +211,17 @@ async fn serve_client(
 ) {
     let client = stream.remote_addr();
     // Both listeners are TCP listeners, and the TLS handshake needs the socket itself.
-    let Ok(stream) = stream.into_tcp() else { return };
+    let Ok(stream) = stream.into_tcp() else {
+        return;
+    };
     enable_keepalive(&stream);
     let id = server.connections_received.fetch_add(1, Relaxed) + 1;
-    let session = Session::new(id, client, server.passwords.anonymous_permission(), admission.clone());
+    let session = Session::new(
+        id,
+        client,
+        server.passwords.anonymous_permission(),
+        admission.clone(),
+    );
     let connection = std::pin::pin!(async {
         match tls {
             None => {
@@ -235,7 +258,8 @@ async fn serve_tls_client(
     stream.readable().await?; // an idle client must not queue for the handshake lock
     let client = stream.peer_addr().ok();
     let accepted = throttled(&server.handshakes, tls.accept(stream)).await;
-    let (stream, _) = accepted.inspect_err(|error| server.tls_refusals.record_tls(client, error))?;
+    let (stream, _) =
+        accepted.inspect_err(|error| server.tls_refusals.record_tls(client, error))?;
     if session.permission.is_some() {
         session.admission.admit();
     }
@@ -246,7 +270,11 @@ async fn serve_tls_client(
 /// Sends the error for too many clients, and closes the connection.
 async fn reject(stream: ByteStream) {
     let (from, mut to) = tokio::io::split(stream);
-    if to.write_all(b"-ERR max number of clients reached\r\n").await.is_ok() {
+    if to
+        .write_all(b"-ERR max number of clients reached\r\n")
+        .await
+        .is_ok()
+    {
         let _ = close(from, to).await;
     }
 }

@@ -45,17 +45,29 @@ impl PasswordOptions {
 
 /// Returns the password that a client with this file sends. An error names the file and the fault.
 pub(crate) fn read(path: &Path) -> Result<String, String> {
-    password_file(path).read_current_line().map_err(|error| error.to_string())
+    password_file(path)
+        .read_current_line()
+        .map_err(|error| error.to_string())
 }
 
 fn password_file(path: &Path) -> PasswordFile {
-    PasswordFile { path: path.to_owned(), subject: "the password", format: PasswordFormat::Line }
+    PasswordFile {
+        path: path.to_owned(),
+        subject: "the password",
+        format: PasswordFormat::Line,
+    }
 }
 
 /// Returns the passwords in `file`, or else the `inline` password. Returns `None` if neither is given.
-fn load(inline: Option<&PasswordList>, file: Option<&Path>) -> Result<Option<PasswordList>, String> {
-    let Some(path) = file else { return Ok(inline.cloned()) };
-    let passwords = PasswordList::from_file(password_file(path)).map_err(|error| error.to_string())?;
+fn load(
+    inline: Option<&PasswordList>,
+    file: Option<&Path>,
+) -> Result<Option<PasswordList>, String> {
+    let Some(path) = file else {
+        return Ok(inline.cloned());
+    };
+    let passwords =
+        PasswordList::from_file(password_file(path)).map_err(|error| error.to_string())?;
     Ok(Some(passwords))
 }
 
@@ -79,12 +91,24 @@ pub(crate) struct Passwords {
 impl Passwords {
     /// Adds the password files to `reloader`.
     pub(crate) fn add_to(&self, reloader: &Reloader) {
-        let options = ["--requirepass-file", "--adminpass-file", "--http-password-file"];
-        for (accepted, option) in [&self.default, &self.admin, &self.page].into_iter().zip(options) {
-            let Some(passwords) = accepted.clone().filter(PasswordList::has_file) else { continue };
+        let options = [
+            "--requirepass-file",
+            "--adminpass-file",
+            "--http-password-file",
+        ];
+        for (accepted, option) in [&self.default, &self.admin, &self.page]
+            .into_iter()
+            .zip(options)
+        {
+            let Some(passwords) = accepted.clone().filter(PasswordList::has_file) else {
+                continue;
+            };
             reloader.add(option, move || {
                 passwords.reload().map_err(|error| error.to_string())?;
-                Ok(format!("{option} was read again; accepted passwords: {}", passwords.count()))
+                Ok(format!(
+                    "{option} was read again; accepted passwords: {}",
+                    passwords.count()
+                ))
             });
         }
     }
@@ -106,7 +130,10 @@ impl Passwords {
 
     /// Returns whether `given` is a password of any user or of the status page.
     pub(crate) fn is_known(&self, given: &[u8]) -> bool {
-        [&self.default, &self.admin, &self.page].into_iter().flatten().any(|password| password.matches(given))
+        [&self.default, &self.admin, &self.page]
+            .into_iter()
+            .flatten()
+            .any(|password| password.matches(given))
     }
 
     /// Returns the permission of `user`, or `None` if the user is unknown or the password is wrong.
@@ -121,7 +148,9 @@ impl Passwords {
         };
         let password = user_password.as_ref().or(fallback.as_ref());
         // As in Redis, a user without a password accepts any password.
-        password.is_none_or(|password| password.matches(given)).then_some(permission)
+        password
+            .is_none_or(|password| password.matches(given))
+            .then_some(permission)
     }
 }
 
@@ -133,7 +162,11 @@ mod tests {
 
     fn passwords(default: Option<&str>, admin: Option<&str>) -> Passwords {
         let inline = |password: Option<&str>| password.map(|word| parse_password(word).unwrap());
-        Passwords { default: inline(default), admin: inline(admin), page: None }
+        Passwords {
+            default: inline(default),
+            admin: inline(admin),
+            page: None,
+        }
     }
 
     #[test]
@@ -151,20 +184,35 @@ mod tests {
             assert_eq!(one.permission(b"nobody", b"one"), None);
             let as_saved = ["one\r", "\u{feff}one", "\u{feff}one\r"];
             let taken = as_saved.map(|given| one.permission(b"default", given.as_bytes()));
-            assert_eq!(taken, [Some(Administer); 3], "a byte order mark and a line ending are ignored");
+            assert_eq!(
+                taken,
+                [Some(Administer); 3],
+                "a byte order mark and a line ending are ignored"
+            );
         }
         let two = passwords(Some("one"), Some("two"));
         assert_eq!(
             [&b"one"[..], b"two", b"", b"three"].map(|any| two.is_known(any)),
             [true, true, false, false]
         );
-        let given = |user: &[u8]| [&b"one"[..], b"two"].map(|password| two.permission(user, password));
-        assert_eq!((given(b"default"), given(b"admin")), ([Some(Write), None], [None, Some(Administer)]));
+        let given =
+            |user: &[u8]| [&b"one"[..], b"two"].map(|password| two.permission(user, password));
+        assert_eq!(
+            (given(b"default"), given(b"admin")),
+            ([Some(Write), None], [None, Some(Administer)])
+        );
         assert_eq!(two.anonymous_permission(), None);
-        assert!(["", "\r", "\u{feff}"].into_iter().all(|empty| parse_password(empty).is_err()));
+        assert!(
+            ["", "\r", "\u{feff}"]
+                .into_iter()
+                .all(|empty| parse_password(empty).is_err())
+        );
         let none = passwords(None, None);
         assert_eq!(
-            (none.anonymous_permission(), none.permission(b"default", b"any")),
+            (
+                none.anonymous_permission(),
+                none.permission(b"default", b"any")
+            ),
             (Some(Administer), Some(Administer))
         );
     }
@@ -173,11 +221,16 @@ mod tests {
     fn password_file_with_trailing_blanks_admits_visible_password() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, "sesame  \n").unwrap();
-        let options =
-            PasswordOptions { requirepass_file: Some(file.path().to_owned()), ..Default::default() };
+        let options = PasswordOptions {
+            requirepass_file: Some(file.path().to_owned()),
+            ..Default::default()
+        };
         let passwords = options.load().unwrap();
         for given in ["sesame", "sesame  "] {
-            assert_eq!(passwords.permission(b"default", given.as_bytes()), Some(Permission::Administer));
+            assert_eq!(
+                passwords.permission(b"default", given.as_bytes()),
+                Some(Permission::Administer)
+            );
         }
         assert_eq!(passwords.permission(b"default", b"sesam"), None);
     }
@@ -207,9 +260,15 @@ mod tests {
             (b"one\ntwo", "more than one line"),
             (b"\xff\x80", "not text"),
         ] {
-            assert!(saved(bytes).is_err_and(|message| message.contains(words)), "{bytes:?}");
+            assert!(
+                saved(bytes).is_err_and(|message| message.contains(words)),
+                "{bytes:?}"
+            );
         }
         fs::remove_file(&directory).expect("the path exists");
-        assert!(read(&directory).is_err_and(|message| message.contains("correct its path or its rights")));
+        assert!(
+            read(&directory)
+                .is_err_and(|message| message.contains("correct its path or its rights"))
+        );
     }
 }

@@ -122,8 +122,14 @@ impl Pipeline {
     }
 
     /// Starts `request`, or returns it if it must wait for earlier commands.
-    pub(crate) fn try_start(&mut self, cx: &mut Context<'_>, request: Request) -> Result<(), Request> {
-        let ReadBatch::Collecting(batch) = &mut self.batch else { return Err(request) };
+    pub(crate) fn try_start(
+        &mut self,
+        cx: &mut Context<'_>,
+        request: Request,
+    ) -> Result<(), Request> {
+        let ReadBatch::Collecting(batch) = &mut self.batch else {
+            return Err(request);
+        };
         match request {
             Request::Query(query, ReplyFormat::Plain) if query.visits_range() => {
                 if !batch.is_empty() || !self.slots.is_empty() {
@@ -136,7 +142,11 @@ impl Pipeline {
                 }));
             }
             Request::Query(query, reply_format) if self.proposals > 0 => {
-                self.propose(cx, Step::Query(query).into(), Conversion::Single(reply_format));
+                self.propose(
+                    cx,
+                    Step::Query(query).into(),
+                    Conversion::Single(reply_format),
+                );
             }
             Request::Query(query, reply_format) => batch.push((query, reply_format)),
             Request::Step(step) if batch.is_empty() => {
@@ -149,7 +159,9 @@ impl Pipeline {
             Request::ReadModifyWrite(update) if batch.is_empty() && self.slots.is_empty() => {
                 let result = update.execute(self.node.clone());
                 self.batch = ReadBatch::Exclusive(Box::pin(async {
-                    result.await.map(|(index, reply)| (index, reply, Vec::new()))
+                    result
+                        .await
+                        .map(|(index, reply)| (index, reply, Vec::new()))
                 }));
             }
             Request::Ready(reply) | Request::Rejected(reply) if batch.is_empty() => {
@@ -168,9 +180,17 @@ impl Pipeline {
                 self.watched.clear();
                 self.slots.push_back(Slot::Ready(reply));
             }
-            Request::Execute(Queue { steps, queued_replies, .. }) if batch.is_empty() => {
+            Request::Execute(Queue {
+                steps,
+                queued_replies,
+                ..
+            }) if batch.is_empty() => {
                 let watched = take(&mut self.watched);
-                self.propose(cx, Command::Transaction { watched, steps }, Conversion::Exec(queued_replies));
+                self.propose(
+                    cx,
+                    Command::Transaction { watched, steps },
+                    Conversion::Exec(queued_replies),
+                );
             }
             Request::Admin(request) if batch.is_empty() => {
                 let future = Box::pin(admin::execute(self.node.clone(), request));
@@ -188,14 +208,20 @@ impl Pipeline {
         {
             let (count, queries) = (queries.len(), take(queries));
             let level = self.level.of_node(self.written);
-            let read = Box::pin(self.node.read_at(level, move |store| evaluate_batch(store, queries)));
+            let read = Box::pin(
+                self.node
+                    .read_at(level, move |store| evaluate_batch(store, queries)),
+            );
             self.batch = ReadBatch::Reading { count, read };
         }
     }
 
     /// Queues the reply to INFO: `text`, followed by the keyspace section. The pipeline must be empty.
     pub(crate) fn push_info(&mut self, text: Bytes) {
-        self.slots.push_back(Slot::Deferred(Box::pin(with_keyspace(self.node.clone(), text))));
+        self.slots.push_back(Slot::Deferred(Box::pin(with_keyspace(
+            self.node.clone(),
+            text,
+        ))));
     }
 
     /// Appends the completed replies to `out`, in order, until `out` holds at least `bytes_max` bytes.
@@ -218,7 +244,9 @@ impl Pipeline {
         if self.slots.is_empty() {
             ready!(self.poll_batch(cx));
         }
-        let Some(first) = self.slots.front_mut() else { return Poll::Pending };
+        let Some(first) = self.slots.front_mut() else {
+            return Poll::Pending;
+        };
         let (future, conversion) = match first {
             Slot::Ready(_) => return Poll::Ready(()),
             Slot::Deferred(future) => {
@@ -268,12 +296,17 @@ impl Pipeline {
             Ok(Ok(replies)) => self.slots.extend(replies.into_iter().map(Slot::Ready)),
             Ok(Err(undecided)) => {
                 for (query, reply_format) in undecided {
-                    self.propose(cx, Step::Query(query).into(), Conversion::Single(reply_format));
+                    self.propose(
+                        cx,
+                        Step::Query(query).into(),
+                        Conversion::Single(reply_format),
+                    );
                 }
             }
             Err(error) => {
                 let reply = Reply::of_node(error, &self.node.status());
-                self.slots.extend((0..count).map(|_| Slot::Ready(reply.clone())));
+                self.slots
+                    .extend((0..count).map(|_| Slot::Ready(reply.clone())));
             }
         }
         Poll::Ready(())
@@ -284,7 +317,9 @@ impl Pipeline {
     fn propose(&mut self, cx: &mut Context<'_>, command: Command, conversion: Conversion) {
         let mut future: PendingResult<_> = Box::pin(self.node.propose_indexed(command));
         self.slots.push_back(match future.as_mut().poll(cx) {
-            Poll::Ready(result) => Slot::Ready(reply_to(result, conversion, &mut self.written, &self.node)),
+            Poll::Ready(result) => {
+                Slot::Ready(reply_to(result, conversion, &mut self.written, &self.node))
+            }
             Poll::Pending => {
                 self.proposals += 1;
                 Slot::Proposed(future, conversion)
@@ -311,7 +346,9 @@ fn reply_to(
             match conversion {
                 Conversion::Single(ReplyFormat::Plain) => response.into(),
                 Conversion::Single(reply_format) => reply_format.reply(response, wall_time()),
-                Conversion::Exec(queued_replies) => exec_reply(queued_replies, response, wall_time()),
+                Conversion::Exec(queued_replies) => {
+                    exec_reply(queued_replies, response, wall_time())
+                }
             }
         }
         Err(error) => Reply::of_node(error, &node.status()),
@@ -328,8 +365,9 @@ async fn watch(node: Node<Store>, keys: Vec<Bytes>) -> Result<(Index, Reply, Vec
 fn evaluate_batch(store: &Store, queries: Vec<BatchedQuery>) -> Outcome {
     let now = wall_time();
     let time = now.max(store.time);
-    let reply =
-        |(query, reply_format): &BatchedQuery| Ok(reply_format.reply(store.evaluate(query, now)?, time));
+    let reply = |(query, reply_format): &BatchedQuery| {
+        Ok(reply_format.reply(store.evaluate(query, now)?, time))
+    };
     let replies: Result<_, Undecided> = queries.iter().map(reply).collect();
     replies.map_err(|Undecided| queries)
 }

@@ -58,7 +58,11 @@ impl Queryable for Store {
 
     fn view_for(&self, query: &TimedQuery) -> Option<Self> {
         let (TimedQuery::AtWallTime(query) | TimedQuery::AtLogTime(query)) = query;
-        let has_expired_keys = || self.expiries.first().is_some_and(|first| first <= self.time);
+        let has_expired_keys = || {
+            self.expiries
+                .first()
+                .is_some_and(|first| first <= self.time)
+        };
         let is_slow = match query {
             Query::Keys(_) => true,
             Query::Scan { count, .. } if *count > INLINE_VISITS_MAX as u64 => true,
@@ -79,11 +83,16 @@ pub(crate) async fn read_range(
     level: ReadLevel,
     query: Query,
 ) -> Result<Response, Error> {
-    if let Some(response) = node.query(level, TimedQuery::AtWallTime(query.clone())).await? {
+    if let Some(response) = node
+        .query(level, TimedQuery::AtWallTime(query.clone()))
+        .await?
+    {
         return Ok(response);
     }
     let (index, _) = node.propose_indexed(advance_log_time()).await?;
-    let response = node.query(ReadLevel::AtLeast(index), TimedQuery::AtLogTime(query)).await?;
+    let response = node
+        .query(ReadLevel::AtLeast(index), TimedQuery::AtLogTime(query))
+        .await?;
     Ok(response.expect("no expiry is undecided at log time"))
 }
 

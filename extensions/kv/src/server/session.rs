@@ -61,7 +61,9 @@ impl Session {
         match &request {
             // As in Redis, an unauthenticated client gets the usual error for an unknown command.
             Request::Rejected(_) => request,
-            Request::Session(words) if ["auth", "hello", "quit"].contains(&lower(&words[0]).as_str()) => {
+            Request::Session(words)
+                if ["auth", "hello", "quit"].contains(&lower(&words[0]).as_str()) =>
+            {
                 request
             }
             _ if self.permission.is_none() => Request::Rejected(NO_AUTH),
@@ -74,8 +76,9 @@ impl Session {
 
     /// Executes a command that was parsed as [`Request::Session`].
     pub(crate) fn execute(&mut self, words: &[Bytes], server: &Arc<Server>) -> Reply {
-        let (name, arguments) =
-            words.split_first().map_or((&b""[..], words), |(name, rest)| (&name[..], rest));
+        let (name, arguments) = words
+            .split_first()
+            .map_or((&b""[..], words), |(name, rest)| (&name[..], rest));
         let name = lower(name);
         if let Some(page) = help::page(&name, arguments) {
             return page;
@@ -83,8 +86,12 @@ impl Session {
         match name.as_str() {
             "auth" => match arguments {
                 [_] if !server.passwords.are_required() => NO_PASSWORD,
-                [password] => self.authenticate(b"default", password, server).unwrap_or(Reply::OK),
-                [user, password] => self.authenticate(user, password, server).unwrap_or(Reply::OK),
+                [password] => self
+                    .authenticate(b"default", password, server)
+                    .unwrap_or(Reply::OK),
+                [user, password] => self
+                    .authenticate(user, password, server)
+                    .unwrap_or(Reply::OK),
                 _ => Reply::SYNTAX_ERROR,
             },
             "hello" => self.hello(arguments, server),
@@ -132,7 +139,9 @@ impl Session {
             Some(Some(3)) => Protocol::Resp3,
             Some(Some(_)) => return Reply::Error("NOPROTO unsupported protocol version".into()),
             Some(None) => {
-                return Reply::Error("ERR Protocol version is not an integer or out of range".into());
+                return Reply::Error(
+                    "ERR Protocol version is not an integer or out of range".into(),
+                );
             }
         };
         while let Some((option, rest)) = options.split_first() {
@@ -188,9 +197,11 @@ impl Session {
             }
             ("setname", [_]) => BAD_CLIENT_NAME,
             ("setinfo", [_, _]) => Reply::OK,
-            ("info", []) => {
-                Reply::text(format!("id={} name={} db=0\n", self.id, String::from_utf8_lossy(&self.name)))
-            }
+            ("info", []) => Reply::text(format!(
+                "id={} name={} db=0\n",
+                self.id,
+                String::from_utf8_lossy(&self.name)
+            )),
             ("readlevel", words) => match Level::parse(words) {
                 Some(level) => {
                     self.level = level;
@@ -217,7 +228,8 @@ const NO_PASSWORD: Reply = Reply::fixed(
     "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
 );
 
-const WRONG_PASSWORD: Reply = Reply::fixed("WRONGPASS invalid username-password pair or user is disabled.");
+const WRONG_PASSWORD: Reply =
+    Reply::fixed("WRONGPASS invalid username-password pair or user is disabled.");
 
 const NO_PERMISSION: Reply = Reply::fixed(
     "NOPERM this user has no permissions to run the 'admin' command; authenticate as the user admin first",
@@ -250,10 +262,16 @@ fn config(arguments: &[Bytes], limits: &Limits) -> Reply {
         ("save", String::new()),
     ];
     let wanted = |name: &str| {
-        patterns.iter().any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
+        patterns
+            .iter()
+            .any(|pattern| glob::matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
     };
     let chosen = parameters.into_iter().filter(|(name, _)| wanted(name));
-    Reply::Map(chosen.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect())
+    Reply::Map(
+        chosen
+            .map(|(name, value)| (Reply::text(name), Reply::text(value)))
+            .collect(),
+    )
 }
 
 /// Executes `COMMAND [COUNT | LIST | INFO name... | DOCS name...]`.
@@ -264,7 +282,12 @@ fn command(arguments: &[Bytes]) -> Reply {
         "count" => Reply::count(TABLE.len()),
         "list" => Reply::Array(TABLE.iter().map(|entry| Reply::text(entry.name)).collect()),
         "info" if names.is_empty() => Reply::Array(TABLE.iter().map(description).collect()),
-        "info" => Reply::Array(names.iter().map(|name| find(name).map_or(Reply::Nil, description)).collect()),
+        "info" => Reply::Array(
+            names
+                .iter()
+                .map(|name| find(name).map_or(Reply::Nil, description))
+                .collect(),
+        ),
         "docs" => Reply::Map(vec![]),
         _ => unknown_subcommand("COMMAND", &arguments[0]),
     }
@@ -274,7 +297,11 @@ fn command(arguments: &[Bytes]) -> Reply {
 /// specifications and subcommands. The last 3 are empty.
 fn description(entry: &Entry) -> Reply {
     let set = |word| Reply::Set(vec![Reply::Simple(word)]);
-    let mut parts = vec![Reply::text(entry.name), Reply::Integer(entry.arity), set(entry.flag.as_str())];
+    let mut parts = vec![
+        Reply::text(entry.name),
+        Reply::Integer(entry.arity),
+        set(entry.flag.as_str()),
+    ];
     parts.extend(entry.keys.map(Reply::Integer));
     parts.push(set(entry.flag.category()));
     parts.extend([(); 3].map(|()| Reply::Array(Vec::new())));
@@ -283,11 +310,15 @@ fn description(entry: &Entry) -> Reply {
 
 fn unknown_subcommand(command: &str, subcommand: &[u8]) -> Reply {
     let subcommand = truncated(subcommand, 128);
-    Reply::error(format!("ERR unknown subcommand '{subcommand}'. Try {command} HELP."))
+    Reply::error(format!(
+        "ERR unknown subcommand '{subcommand}'. Try {command} HELP."
+    ))
 }
 
 fn first_lower(words: &[Bytes]) -> (String, &[Bytes]) {
-    words.split_first().map_or((String::new(), words), |(first, rest)| (lower(first), rest))
+    words
+        .split_first()
+        .map_or((String::new(), words), |(first, rest)| (lower(first), rest))
 }
 
 fn lower(word: &[u8]) -> String {

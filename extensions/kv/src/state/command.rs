@@ -36,7 +36,11 @@ pub enum Step {
     /// INCR, INCRBY, DECR, DECRBY.
     Add { key: Bytes, delta: i64 },
     /// APPEND. The size limit is part of the command, because replicas with different options would otherwise diverge.
-    Append { key: Bytes, tail: Bytes, value_bytes_max: u64 },
+    Append {
+        key: Bytes,
+        tail: Bytes,
+        value_bytes_max: u64,
+    },
     /// EXPIRE, PEXPIRE. The key expires `millis` after the log time, or at once if `millis` is not positive.
     Expire { key: Bytes, millis: i64 },
     /// PERSIST.
@@ -106,7 +110,11 @@ pub enum Query {
     /// KEYS, with a glob pattern.
     Keys(Bytes),
     /// SCAN. Visits about `count` keys from `cursor` on, and returns the keys that match `pattern`.
-    Scan { cursor: u64, pattern: Bytes, count: u64 },
+    Scan {
+        cursor: u64,
+        pattern: Bytes,
+        count: u64,
+    },
     /// DBSIZE.
     Count,
     /// TYPE.
@@ -172,9 +180,10 @@ impl Response {
         let value_bytes = |value: &Bytes| PART_BYTES + value.len();
         match self {
             Self::Value(value) => value_bytes(value),
-            Self::Values(values) => {
-                values.iter().map(|value| value.as_ref().map_or(PART_BYTES, value_bytes)).sum()
-            }
+            Self::Values(values) => values
+                .iter()
+                .map(|value| value.as_ref().map_or(PART_BYTES, value_bytes))
+                .sum(),
             Self::Page { keys, .. } => keys.iter().map(value_bytes).sum(),
             Self::Many(responses) => responses.iter().map(Self::bytes).sum(),
             _ => PART_BYTES,

@@ -19,7 +19,11 @@ impl Expiries {
 
     /// Removes and returns the key with the earliest expiry time, if that key has expired by `now`.
     pub(crate) fn pop_expired(&mut self, now: LogTime) -> Option<Bytes> {
-        let first = self.0.get_min().filter(|(expires_at, _)| *expires_at <= now)?.clone();
+        let first = self
+            .0
+            .get_min()
+            .filter(|(expires_at, _)| *expires_at <= now)?
+            .clone();
         self.0.remove(&first);
         Some(first.1)
     }
@@ -35,12 +39,18 @@ impl Expiries {
 
     /// Returns the number of keys that have expired by `now`.
     pub(crate) fn count_expired(&self, now: LogTime) -> usize {
-        self.0.iter().take_while(|(expires_at, _)| *expires_at <= now).count()
+        self.0
+            .iter()
+            .take_while(|(expires_at, _)| *expires_at <= now)
+            .count()
     }
 
     /// Returns whether a key expires after `from` and no later than `to`.
     pub(crate) fn any_expires_between(&self, from: LogTime, to: LogTime) -> bool {
         let after = (LogTime(from.0.saturating_add(1)), Bytes::new());
-        self.0.range(after..).next().is_some_and(|(expires_at, _)| *expires_at <= to)
+        self.0
+            .range(after..)
+            .next()
+            .is_some_and(|(expires_at, _)| *expires_at <= to)
     }
 }

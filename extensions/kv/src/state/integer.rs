@@ -23,8 +23,20 @@ mod tests {
         for good in [0, 7, -7, 10, i64::MAX, i64::MIN] {
             assert_eq!(parse(good.to_string().as_bytes()), Some(good));
         }
-        let bad =
-            ["", "-", "+1", " 1", "1 ", "01", "-0", "-01", "1.0", "1a", "9223372036854775808", "\u{661}"];
+        let bad = [
+            "",
+            "-",
+            "+1",
+            " 1",
+            "1 ",
+            "01",
+            "-0",
+            "-01",
+            "1.0",
+            "1a",
+            "9223372036854775808",
+            "\u{661}",
+        ];
         for bad in bad {
             assert_eq!(parse(bad.as_bytes()), None, "{bad:?}");
         }

@@ -22,7 +22,11 @@ pub(crate) const fn cursor_of(position: u64) -> u64 {
 
 /// Converts a client's SCAN cursor to a position. A cursor of more than 53 bits comes from a released version, and is a position already.
 pub(crate) const fn position_of(cursor: u64) -> u64 {
-    if cursor >> (64 - ROUNDED_BITS) == 0 { cursor << ROUNDED_BITS } else { cursor }
+    if cursor >> (64 - ROUNDED_BITS) == 0 {
+        cursor << ROUNDED_BITS
+    } else {
+        cursor
+    }
 }
 
 /// Keys and values, ordered by a hash of the key.
@@ -92,7 +96,9 @@ impl SortKey for (u64, &[u8]) {
 
 impl Ord for dyn SortKey + '_ {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.hash().cmp(&other.hash()).then_with(|| self.key().cmp(other.key()))
+        self.hash()
+            .cmp(&other.hash())
+            .then_with(|| self.key().cmp(other.key()))
     }
 }
 
@@ -112,7 +118,9 @@ impl Eq for dyn SortKey + '_ {}
 
 impl Ord for HashedPair {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.hash.cmp(&other.hash).then_with(|| self.pair.key.cmp(&other.pair.key))
+        self.hash
+            .cmp(&other.hash)
+            .then_with(|| self.pair.key.cmp(&other.pair.key))
     }
 }
 
@@ -138,8 +146,9 @@ impl<'a> Borrow<dyn SortKey + 'a> for HashedPair {
 
 /// Returns the 64-bit FNV-1a hash. The hash must be the same on every machine and in every version, because cursors contain it.
 fn hash(key: &[u8]) -> u64 {
-    key.iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    key.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
+        (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3)
+    })
 }
 
 impl Keyspace {
@@ -148,17 +157,24 @@ impl Keyspace {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Value> {
-        self.0.get(&(hash(key), key) as &dyn SortKey).map(|hashed| &hashed.pair.value)
+        self.0
+            .get(&(hash(key), key) as &dyn SortKey)
+            .map(|hashed| &hashed.pair.value)
     }
 
     /// Sets the value of a key, and returns the replaced pair.
     pub(crate) fn insert(&mut self, key: Bytes, value: Value) -> Option<Arc<Pair>> {
-        let hashed = HashedPair { hash: hash(&key), pair: Arc::new(Pair { key, value }) };
+        let hashed = HashedPair {
+            hash: hash(&key),
+            pair: Arc::new(Pair { key, value }),
+        };
         self.0.insert(hashed).map(|before| before.pair)
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Arc<Pair>> {
-        self.0.remove(&(hash(key), key) as &dyn SortKey).map(|before| before.pair)
+        self.0
+            .remove(&(hash(key), key) as &dyn SortKey)
+            .map(|before| before.pair)
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Pair> {
@@ -172,7 +188,8 @@ impl Keyspace {
     pub(crate) fn page(&self, cursor: u64, count: usize, time: LogTime) -> (Vec<&Pair>, u64) {
         let mut page = Vec::new();
         let mut last = None;
-        let from: (Bound<&dyn SortKey>, _) = (Bound::Included(&(cursor, &[][..])), Bound::Unbounded);
+        let from: (Bound<&dyn SortKey>, _) =
+            (Bound::Included(&(cursor, &[][..])), Bound::Unbounded);
         let rest = self.0.range::<_, dyn SortKey>(from);
         for hashed in rest.filter(|hashed| !hashed.pair.value.is_expired(time)) {
             let rounded = hashed.hash >> ROUNDED_BITS;
@@ -193,7 +210,11 @@ mod tests {
     fn filled(count: u64) -> Keyspace {
         let mut keys = Keyspace::default();
         for number in 0..count {
-            let value = Value { bytes: Bytes::new(), expires_at: None, version: number };
+            let value = Value {
+                bytes: Bytes::new(),
+                expires_at: None,
+                version: number,
+            };
             keys.insert(Bytes::from(number.to_string()), value);
         }
         keys
@@ -219,9 +240,25 @@ mod tests {
     #[test]
     fn page_same_rounded_hash_is_not_split() {
         let mut keys = Keyspace::default();
-        for hash in [0, 1, (1 << ROUNDED_BITS) - 1, 1 << ROUNDED_BITS, (1 << ROUNDED_BITS) + 5] {
-            let value = Value { bytes: Bytes::new(), expires_at: None, version: hash };
-            keys.0.insert(HashedPair { hash, pair: Arc::new(Pair { key: hash.to_string().into(), value }) });
+        for hash in [
+            0,
+            1,
+            (1 << ROUNDED_BITS) - 1,
+            1 << ROUNDED_BITS,
+            (1 << ROUNDED_BITS) + 5,
+        ] {
+            let value = Value {
+                bytes: Bytes::new(),
+                expires_at: None,
+                version: hash,
+            };
+            keys.0.insert(HashedPair {
+                hash,
+                pair: Arc::new(Pair {
+                    key: hash.to_string().into(),
+                    value,
+                }),
+            });
         }
         let (page, next) = keys.page(0, 1, LogTime::ZERO);
         assert_eq!((page.len(), next >> ROUNDED_BITS), (3, 1));

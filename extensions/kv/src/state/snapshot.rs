@@ -32,7 +32,11 @@ impl Snapshot for StoreSnapshot {
         out.write_all(&self.0.time.0.to_le_bytes())?;
         out.write_all(&self.0.changes.to_le_bytes())?;
         // Expired keys are omitted, even if they have not been reclaimed yet.
-        let live = self.0.keys.iter().filter(|pair| !pair.value.is_expired(self.0.time));
+        let live = self
+            .0
+            .keys
+            .iter()
+            .filter(|pair| !pair.value.is_expired(self.0.time));
         out.write_all(&(self.0.live_count() as u64).to_le_bytes())?;
         for Pair { key, value } in live {
             out.write_all(&value.expires_at.unwrap_or_default().0.to_le_bytes())?;
@@ -53,7 +57,10 @@ impl StoreSnapshot {
         if &read_array(from)? != MAGIC {
             return Err(Failure("the snapshot was not written by quorate-kv".into()));
         }
-        let mut store = Store { time: LogTime(read_u64(from)?), ..Store::default() };
+        let mut store = Store {
+            time: LogTime(read_u64(from)?),
+            ..Store::default()
+        };
         let changes = read_u64(from)?;
         let mut remaining = read_u64(from)?;
         let mut skipped = Vec::with_capacity(INTERLEAVED);
@@ -67,7 +74,9 @@ impl StoreSnapshot {
                     skipped.push((key, value));
                 }
             }
-            skipped.drain(..).for_each(|(key, value)| store.insert(key, value));
+            skipped
+                .drain(..)
+                .for_each(|(key, value)| store.insert(key, value));
         }
         store.changes = changes;
         if !from.fill_buf()?.is_empty() {
@@ -78,12 +87,20 @@ impl StoreSnapshot {
 }
 
 fn read_pair(from: &mut impl Read) -> io::Result<(Bytes, Value)> {
-    let expires_at = Some(LogTime(read_u64(from)?)).filter(|expires_at| *expires_at != LogTime::ZERO);
+    let expires_at =
+        Some(LogTime(read_u64(from)?)).filter(|expires_at| *expires_at != LogTime::ZERO);
     let version = read_u64(from)?;
     let (key_len, value_len) = (read_u32(from)?, read_u32(from)?);
     let key = read_bytes(from, key_len)?;
     let bytes = read_bytes(from, value_len)?;
-    Ok((key, Value { bytes, expires_at, version }))
+    Ok((
+        key,
+        Value {
+            bytes,
+            expires_at,
+            version,
+        },
+    ))
 }
 
 fn read_u64(from: &mut impl Read) -> io::Result<u64> {

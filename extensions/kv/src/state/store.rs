@@ -14,7 +14,9 @@ use bytes::Bytes;
 use quorate::machine::{Failure, LogTime};
 use quorate::{ApplyContext, StateMachine};
 
-use super::command::{Command, Condition, Lifetime, Query, Refusal, Response, Set, SetAnswer, Step, Unit};
+use super::command::{
+    Command, Condition, Lifetime, Query, Refusal, Response, Set, SetAnswer, Step, Unit,
+};
 use super::expiry::Expiries;
 use super::glob;
 use super::integer;
@@ -60,7 +62,11 @@ impl StateMachine for Store {
     fn apply(&mut self, at: ApplyContext, command: Command) -> Response {
         self.time = self.time.max(at.time);
         let is_count = matches!(command, Command::Step(Step::Query(Query::Count)));
-        self.reclaim(if is_count { RECLAIMED_BY_COUNT_MAX } else { RECLAIMED_PER_COMMAND_MAX });
+        self.reclaim(if is_count {
+            RECLAIMED_BY_COUNT_MAX
+        } else {
+            RECLAIMED_PER_COMMAND_MAX
+        });
         match command {
             Command::Step(step) => self.apply_step(step),
             Command::Transaction { watched, steps } => self.transact(&watched, steps),
@@ -92,28 +98,40 @@ impl Store {
     pub(crate) fn evaluate(&self, query: &Query, now: LogTime) -> Result<Response, Undecided> {
         let response = self.respond(query, now)?;
         let is_single_value = matches!(response, Response::Value(_));
-        Ok(if is_single_value || response.bytes() <= RESPONSE_BYTES_MAX {
-            response
-        } else {
-            Response::LeftOut
-        })
+        Ok(
+            if is_single_value || response.bytes() <= RESPONSE_BYTES_MAX {
+                response
+            } else {
+                Response::LeftOut
+            },
+        )
     }
 
     fn respond(&self, query: &Query, now: LogTime) -> Result<Response, Undecided> {
-        let value_of = |key: &Bytes| Ok(self.get_decided(key, now)?.map(|value| value.bytes.clone()));
+        let value_of =
+            |key: &Bytes| Ok(self.get_decided(key, now)?.map(|value| value.bytes.clone()));
         Ok(match query {
             Query::Get(key) => value_of(key)?.into(),
-            Query::GetMany(keys) => Response::Values(keys.iter().map(value_of).collect::<Result<_, _>>()?),
-            Query::Length(key) => {
-                Response::count(self.get_decided(key, now)?.map_or(0, |value| value.bytes.len()))
+            Query::GetMany(keys) => {
+                Response::Values(keys.iter().map(value_of).collect::<Result<_, _>>()?)
             }
+            Query::Length(key) => Response::count(
+                self.get_decided(key, now)?
+                    .map_or(0, |value| value.bytes.len()),
+            ),
             Query::Exists(keys) => {
-                let present = keys.iter().map(|key| Ok(i64::from(self.get_decided(key, now)?.is_some())));
+                let present = keys
+                    .iter()
+                    .map(|key| Ok(i64::from(self.get_decided(key, now)?.is_some())));
                 Response::Integer(present.sum::<Result<_, _>>()?)
             }
             Query::TimeToLive { key, unit } => self.time_to_live(key, *unit, now)?,
             Query::Keys(pattern) => Response::Values(self.matching(pattern, now)?),
-            Query::Scan { cursor, pattern, count } => self.scan(*cursor, pattern, *count, now)?,
+            Query::Scan {
+                cursor,
+                pattern,
+                count,
+            } => self.scan(*cursor, pattern, *count, now)?,
             Query::Count => {
                 self.check_decided(now)?;
                 Response::count(self.live_count())
@@ -135,13 +153,21 @@ impl Store {
 
     /// Fails if any key expires between the log time and `now`.
     fn check_decided(&self, now: LogTime) -> Result<(), Undecided> {
-        if self.expiries.any_expires_between(self.time, now) { Err(Undecided) } else { Ok(()) }
+        if self.expiries.any_expires_between(self.time, now) {
+            Err(Undecided)
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the TTL as Redis does: -2 for a missing key, -1 for a key without TTL, and seconds rounded to the nearest.
     fn time_to_live(&self, key: &Bytes, unit: Unit, now: LogTime) -> Result<Response, Undecided> {
-        let Some(value) = self.get_decided(key, now)? else { return Ok(Response::Integer(-2)) };
-        let Some(expires_at) = value.expires_at else { return Ok(Response::Integer(-1)) };
+        let Some(value) = self.get_decided(key, now)? else {
+            return Ok(Response::Integer(-2));
+        };
+        let Some(expires_at) = value.expires_at else {
+            return Ok(Response::Integer(-1));
+        };
         let millis = i64::try_from(expires_at.millis_since(self.time.max(now))).unwrap_or(i64::MAX);
         Ok(Response::Integer(match unit {
             Unit::Seconds => millis.saturating_add(500) / 1000,
@@ -151,18 +177,32 @@ impl Store {
 
     fn matching(&self, pattern: &[u8], now: LogTime) -> Result<Vec<Option<Bytes>>, Undecided> {
         self.check_decided(now)?;
-        let live = self.keys.iter().filter(|pair| !pair.value.is_expired(self.time));
-        let matching = live.map(|pair| &pair.key).filter(|key| glob::matches(pattern, key));
+        let live = self
+            .keys
+            .iter()
+            .filter(|pair| !pair.value.is_expired(self.time));
+        let matching = live
+            .map(|pair| &pair.key)
+            .filter(|key| glob::matches(pattern, key));
         let mut matching: Vec<_> = matching.cloned().map(Some).collect();
         matching.sort_unstable();
         Ok(matching)
     }
 
-    fn scan(&self, cursor: u64, pattern: &[u8], count: u64, now: LogTime) -> Result<Response, Undecided> {
+    fn scan(
+        &self,
+        cursor: u64,
+        pattern: &[u8],
+        count: u64,
+        now: LogTime,
+    ) -> Result<Response, Undecided> {
         let count = usize::try_from(count).unwrap_or(usize::MAX);
         let (page, cursor) = self.keys.page(cursor, count, self.time);
         let mut keys = Vec::new();
-        for pair in page.into_iter().filter(|pair| glob::matches(pattern, &pair.key)) {
+        for pair in page
+            .into_iter()
+            .filter(|pair| glob::matches(pattern, &pair.key))
+        {
             if pair.value.is_expired(now) {
                 return Err(Undecided);
             }
@@ -188,7 +228,10 @@ impl Store {
 
     /// Returns the number of unexpired keys, and the number of unexpired keys with a TTL.
     pub fn counts(&self) -> (usize, usize) {
-        (self.live_count(), self.expiries.len() - self.expiries.count_expired(self.time))
+        (
+            self.live_count(),
+            self.expiries.len() - self.expiries.count_expired(self.time),
+        )
     }
 
     /// Returns the version that WATCH compares, or `None` if the key does not exist.
@@ -198,7 +241,9 @@ impl Store {
 
     /// Returns the value of `key`, unless the key has expired by log time.
     fn live(&self, key: &Bytes) -> Option<&Value> {
-        self.keys.get(key).filter(|value| !value.is_expired(self.time))
+        self.keys
+            .get(key)
+            .filter(|value| !value.is_expired(self.time))
     }
 }
 
@@ -217,7 +262,11 @@ impl Store {
             }
             let response = self.apply_step(step);
             remaining_bytes = remaining_bytes.saturating_sub(response.bytes());
-            if remaining_bytes > 0 { response } else { Response::LeftOut }
+            if remaining_bytes > 0 {
+                response
+            } else {
+                Response::LeftOut
+            }
         });
         Response::Many(responses.collect())
     }
@@ -231,9 +280,15 @@ impl Store {
                 }
                 Response::Ok
             }
-            Step::Delete(keys) => Response::Integer(keys.iter().map(|key| i64::from(self.remove(key))).sum()),
+            Step::Delete(keys) => {
+                Response::Integer(keys.iter().map(|key| i64::from(self.remove(key))).sum())
+            }
             Step::Add { key, delta } => self.add(key, delta),
-            Step::Append { key, tail, value_bytes_max } => self.append(key, &tail, value_bytes_max),
+            Step::Append {
+                key,
+                tail,
+                value_bytes_max,
+            } => self.append(key, &tail, value_bytes_max),
             Step::Expire { key, millis } => self.expire(key, millis).into(),
             Step::Persist { key } => self.persist(key).into(),
             Step::CompareAndSet { key, old, new } => self.compare_and_set(&key, &old, new).into(),
@@ -241,17 +296,31 @@ impl Store {
                 (self.keys, self.expiries) = (Keyspace::default(), Expiries::default());
                 Response::Ok
             }
-            Step::Query(query) => {
-                self.evaluate(&query, self.time).expect("no expiry is undecided at log time")
-            }
+            Step::Query(query) => self
+                .evaluate(&query, self.time)
+                .expect("no expiry is undecided at log time"),
         }
     }
 
-    fn set(&mut self, Set { key, value, condition, lifetime, answer }: Set) -> Response {
+    fn set(
+        &mut self,
+        Set {
+            key,
+            value,
+            condition,
+            lifetime,
+            answer,
+        }: Set,
+    ) -> Response {
         // Most SETs are plain, and need no lookup of the previous value.
-        let needs_previous =
-            condition != Condition::Always || lifetime == Lifetime::Kept || answer == SetAnswer::Previous;
-        let before = if needs_previous { self.live(&key) } else { None };
+        let needs_previous = condition != Condition::Always
+            || lifetime == Lifetime::Kept
+            || answer == SetAnswer::Previous;
+        let before = if needs_previous {
+            self.live(&key)
+        } else {
+            None
+        };
         let condition_holds = match condition {
             Condition::Always => true,
             Condition::IfAbsent => before.is_none(),
@@ -290,8 +359,9 @@ impl Store {
     }
 
     fn append(&mut self, key: Bytes, tail: &[u8], value_bytes_max: u64) -> Response {
-        let (head, expires_at) =
-            self.live(&key).map_or((Bytes::new(), None), |value| (value.bytes.clone(), value.expires_at));
+        let (head, expires_at) = self.live(&key).map_or((Bytes::new(), None), |value| {
+            (value.bytes.clone(), value.expires_at)
+        });
         let length = head.len() + tail.len();
         if length as u64 > value_bytes_max {
             return Response::Refused(Refusal::TooLong);
@@ -301,10 +371,16 @@ impl Store {
     }
 
     fn expire(&mut self, key: Bytes, millis: i64) -> bool {
-        let Some(bytes) = self.live(&key).map(|value| value.bytes.clone()) else { return false };
+        let Some(bytes) = self.live(&key).map(|value| value.bytes.clone()) else {
+            return false;
+        };
         match u64::try_from(millis) {
             Ok(millis) if millis > 0 => {
-                self.put(key, bytes, Some(LogTime(self.time.0.saturating_add(millis))));
+                self.put(
+                    key,
+                    bytes,
+                    Some(LogTime(self.time.0.saturating_add(millis))),
+                );
             }
             _ => drop(self.remove(&key)),
         }
@@ -312,15 +388,19 @@ impl Store {
     }
 
     fn persist(&mut self, key: Bytes) -> bool {
-        let Some(value) = self.live(&key).filter(|value| value.expires_at.is_some()) else { return false };
+        let Some(value) = self.live(&key).filter(|value| value.expires_at.is_some()) else {
+            return false;
+        };
         let bytes = value.bytes.clone();
         self.put(key, bytes, None);
         true
     }
 
     fn compare_and_set(&mut self, key: &Bytes, old: &[u8], new: Bytes) -> bool {
-        let Some(expires_at) =
-            self.live(key).filter(|value| value.bytes == old).map(|value| value.expires_at)
+        let Some(expires_at) = self
+            .live(key)
+            .filter(|value| value.bytes == old)
+            .map(|value| value.expires_at)
         else {
             return false;
         };
@@ -330,7 +410,14 @@ impl Store {
 
     fn put(&mut self, key: Bytes, bytes: Bytes, expires_at: Option<LogTime>) {
         self.changes += 1;
-        self.insert(key, Value { bytes, expires_at, version: self.changes });
+        self.insert(
+            key,
+            Value {
+                bytes,
+                expires_at,
+                version: self.changes,
+            },
+        );
     }
 
     /// Inserts a value and updates the expiry index. Every insertion goes through this function.
@@ -339,15 +426,23 @@ impl Store {
         if let Some(expires_at) = expires_at {
             self.expiries.insert(expires_at, key.clone());
         }
-        let Some(before) = self.keys.insert(key, value) else { return };
-        if let Some(previous_expiry) = before.value.expires_at.filter(|before| Some(*before) != expires_at) {
+        let Some(before) = self.keys.insert(key, value) else {
+            return;
+        };
+        if let Some(previous_expiry) = before
+            .value
+            .expires_at
+            .filter(|before| Some(*before) != expires_at)
+        {
             self.expiries.remove(previous_expiry, &before.key);
         }
     }
 
     /// Removes `key`. Returns whether the key existed and had not expired.
     fn remove(&mut self, key: &Bytes) -> bool {
-        let Some(before) = self.keys.remove(key) else { return false };
+        let Some(before) = self.keys.remove(key) else {
+            return false;
+        };
         if let Some(expires_at) = before.value.expires_at {
             self.expiries.remove(expires_at, key);
         }
@@ -356,7 +451,9 @@ impl Store {
 
     fn reclaim(&mut self, keys_max: usize) {
         for _ in 0..keys_max {
-            let Some(key) = self.expiries.pop_expired(self.time) else { return };
+            let Some(key) = self.expiries.pop_expired(self.time) else {
+                return;
+            };
             self.keys.remove(&key);
         }
     }

@@ -21,13 +21,20 @@ struct TestStore {
 impl TestStore {
     fn apply_at(&mut self, time: u64, words: &str) -> Response {
         self.index += 1;
-        let at = ApplyContext { index: Index(self.index), offset: 0, time: LogTime(time) };
+        let at = ApplyContext {
+            index: Index(self.index),
+            offset: 0,
+            time: LogTime(time),
+        };
         self.store.apply(at, step(words).into())
     }
 }
 
 fn step(words: &str) -> Step {
-    let words: Vec<Bytes> = words.split(' ').map(|word| word.to_owned().into()).collect();
+    let words: Vec<Bytes> = words
+        .split(' ')
+        .map(|word| word.to_owned().into())
+        .collect();
     match Request::parse(&words, &Limits::default()) {
         Request::Step(step) => step,
         Request::Query(query, _) => Step::Query(query),
@@ -62,7 +69,10 @@ fn apply_command_table_responds_as_redis_documents() {
         ("INCR n", Response::Integer(42)),
         ("DECRBY n 50", Response::Integer(-8)),
         ("INCR k", Response::Refused(Refusal::NotAnInteger)),
-        ("INCRBY new 9223372036854775807", Response::Integer(i64::MAX)),
+        (
+            "INCRBY new 9223372036854775807",
+            Response::Integer(i64::MAX),
+        ),
         ("INCR new", Response::Refused(Refusal::Overflow)),
         ("APPEND k z", Response::Integer(2)),
         ("STRLEN k", Response::Integer(2)),
@@ -124,7 +134,10 @@ fn ttl_after_writes_is_kept_replaced_or_removed() {
     for (words, expected) in table {
         assert_eq!(test_store.apply_at(0, words), expected, "{words}");
     }
-    assert_eq!(test_store.store.expiries.count_expired(LogTime(u64::MAX)), 0);
+    assert_eq!(
+        test_store.store.expiries.count_expired(LogTime(u64::MAX)),
+        0
+    );
 }
 
 #[test]
@@ -137,7 +150,10 @@ fn expired_keys_are_hidden_and_reclaimed_incrementally() {
     assert_eq!(test_store.apply_at(0, "DBSIZE"), Response::count(many));
     for cleared in 1..=2 {
         assert_eq!(test_store.apply_at(1_000_000, "GET 1"), Response::Nil);
-        assert_eq!(test_store.store.keys.len(), many - cleared * RECLAIMED_PER_COMMAND_MAX);
+        assert_eq!(
+            test_store.store.keys.len(),
+            many - cleared * RECLAIMED_PER_COMMAND_MAX
+        );
     }
     assert_eq!(test_store.apply_at(1_000_000, "KEYS *"), values(&[]));
 }
@@ -152,7 +168,10 @@ fn dbsize_with_expired_keys_reclaims_a_large_batch() {
     test_store.apply_at(0, "SET stays v");
     for cleared in 1..=2 {
         assert_eq!(test_store.apply_at(100, "DBSIZE"), ONE);
-        assert_eq!(test_store.store.keys.len(), 1 + many - cleared * RECLAIMED_BY_COUNT_MAX);
+        assert_eq!(
+            test_store.store.keys.len(),
+            1 + many - cleared * RECLAIMED_BY_COUNT_MAX
+        );
     }
 }
 
@@ -166,7 +185,14 @@ fn timer_in_idle_store_fires_once_per_delay() {
     }
     let (mut store, mut fired) = (test_store.store, Vec::new());
     while let Some((time, command)) = store.next_timer().filter(|_| fired.len() < 10) {
-        store.apply(ApplyContext { index: Index(1000), offset: 0, time }, command);
+        store.apply(
+            ApplyContext {
+                index: Index(1000),
+                offset: 0,
+                time,
+            },
+            command,
+        );
         fired.push(time.0 / 1000);
     }
     assert_eq!((fired, store.keys.len()), (vec![71, 142, 213], 1));
@@ -191,17 +217,38 @@ async fn timer_in_idle_cluster_removes_expired_keys_everywhere() {
 fn expired_keys_are_absent_from_snapshots_and_responses() {
     let mut original = TestStore::default();
     for number in 0..200 {
-        original.apply_at(0, &format!("SET {number} v PX {}", if number % 2 == 0 { 10 } else { 10_000 }));
+        original.apply_at(
+            0,
+            &format!(
+                "SET {number} v PX {}",
+                if number % 2 == 0 { 10 } else { 10_000 }
+            ),
+        );
     }
     original.apply_at(20, "SET last v");
-    assert!(original.store.keys.len() > 101, "some expired keys are still stored");
+    assert!(
+        original.store.keys.len() > 101,
+        "some expired keys are still stored"
+    );
     let mut bytes = Vec::new();
     original.store.snapshot().write_to(&mut bytes).unwrap();
     let mut restored = TestStore::default();
     restored.store.restore(&mut &bytes[..]).unwrap();
     assert_eq!(restored.store.keys.len(), 101);
-    for words in ["DBSIZE", "SCAN 0", "SCAN 0 COUNT 70", "KEYS *", "EXISTS 0 1 2", "DEL 4 5", "SETNX 6 v"] {
-        assert_eq!(original.apply_at(20, words), restored.apply_at(20, words), "{words}");
+    for words in [
+        "DBSIZE",
+        "SCAN 0",
+        "SCAN 0 COUNT 70",
+        "KEYS *",
+        "EXISTS 0 1 2",
+        "DEL 4 5",
+        "SETNX 6 v",
+    ] {
+        assert_eq!(
+            original.apply_at(20, words),
+            restored.apply_at(20, words),
+            "{words}"
+        );
     }
 }
 
@@ -212,23 +259,51 @@ fn query_expiry_between_log_and_wall_time_is_undecided() {
     test_store.apply_at(1000, "SET long v PX 5000");
     test_store.apply_at(1000, "SET for-ever v");
     let get = |key: &'static str| Query::Get(key.into());
-    let evaluate =
-        |test_store: &TestStore, query: &Query, now: u64| test_store.store.evaluate(query, LogTime(now));
+    let evaluate = |test_store: &TestStore, query: &Query, now: u64| {
+        test_store.store.evaluate(query, LogTime(now))
+    };
 
     assert_eq!(evaluate(&test_store, &get("short"), 1499), Ok(value("v")));
-    assert_eq!(evaluate(&test_store, &Query::Count, 1499), Ok(Response::Integer(3)));
-    for query in [get("short"), Query::Count, Query::Keys("*".into()), Query::Exists(vec!["short".into()])] {
-        assert_eq!(evaluate(&test_store, &query, 1500), Err(Undecided), "{query:?}");
+    assert_eq!(
+        evaluate(&test_store, &Query::Count, 1499),
+        Ok(Response::Integer(3))
+    );
+    for query in [
+        get("short"),
+        Query::Count,
+        Query::Keys("*".into()),
+        Query::Exists(vec!["short".into()]),
+    ] {
+        assert_eq!(
+            evaluate(&test_store, &query, 1500),
+            Err(Undecided),
+            "{query:?}"
+        );
     }
-    assert_eq!(evaluate(&test_store, &get("for-ever"), 1500), Ok(value("v")));
-    let time_to_live = Query::TimeToLive { key: "long".into(), unit: Unit::Millis };
-    assert_eq!(evaluate(&test_store, &time_to_live, 1500), Ok(Response::Integer(4500)));
+    assert_eq!(
+        evaluate(&test_store, &get("for-ever"), 1500),
+        Ok(value("v"))
+    );
+    let time_to_live = Query::TimeToLive {
+        key: "long".into(),
+        unit: Unit::Millis,
+    };
+    assert_eq!(
+        evaluate(&test_store, &time_to_live, 1500),
+        Ok(Response::Integer(4500))
+    );
     // A wall clock behind the log time is ignored.
-    assert_eq!(evaluate(&test_store, &time_to_live, 1), Ok(Response::Integer(5000)));
+    assert_eq!(
+        evaluate(&test_store, &time_to_live, 1),
+        Ok(Response::Integer(5000))
+    );
 
     test_store.apply_at(1500, "GET short");
     assert_eq!(evaluate(&test_store, &get("short"), 1), Ok(Response::Nil));
-    assert_eq!(evaluate(&test_store, &Query::Count, 1500), Ok(Response::Integer(2)));
+    assert_eq!(
+        evaluate(&test_store, &Query::Count, 1500),
+        Ok(Response::Integer(2))
+    );
 }
 
 #[test]
@@ -250,7 +325,10 @@ fn snapshot_after_later_writes_restores_original_store() {
     assert_eq!(restored.time, snapshot.0.time);
 
     for cut in 0..bytes.len() {
-        assert!(Store::default().restore(&mut &bytes[..cut]).is_err(), "cut at {cut}");
+        assert!(
+            Store::default().restore(&mut &bytes[..cut]).is_err(),
+            "cut at {cut}"
+        );
     }
     bytes.push(0);
     assert!(Store::default().restore(&mut &bytes[..]).is_err());
@@ -260,9 +338,20 @@ fn snapshot_after_later_writes_restores_original_store() {
 fn append_over_limit_in_command_is_rejected() {
     let mut test_store = TestStore::default();
     test_store.apply_at(0, "SET k 12345678");
-    let append = Step::Append { key: "k".into(), tail: "9".into(), value_bytes_max: 8 };
-    let at = ApplyContext { index: Index(2), offset: 0, time: LogTime::ZERO };
-    assert_eq!(test_store.store.apply(at, append.into()), Response::Refused(Refusal::TooLong));
+    let append = Step::Append {
+        key: "k".into(),
+        tail: "9".into(),
+        value_bytes_max: 8,
+    };
+    let at = ApplyContext {
+        index: Index(2),
+        offset: 0,
+        time: LogTime::ZERO,
+    };
+    assert_eq!(
+        test_store.store.apply(at, append.into()),
+        Response::Refused(Refusal::TooLong)
+    );
     assert_eq!(test_store.apply_at(0, "STRLEN k"), Response::Integer(8));
 }
 
@@ -290,16 +379,41 @@ fn parse_set_options_yields_step() {
 fn response_over_size_limit_is_omitted() {
     let mut test_store = TestStore::default();
     let long = Bytes::from(vec![7; 1 << 20]);
-    let at = |index| ApplyContext { index: Index(index), offset: 0, time: LogTime::ZERO };
-    test_store.store.apply(at(1), Step::SetMany(vec![("k".into(), long.clone())]).into());
+    let at = |index| ApplyContext {
+        index: Index(index),
+        offset: 0,
+        time: LogTime::ZERO,
+    };
+    test_store.store.apply(
+        at(1),
+        Step::SetMany(vec![("k".into(), long.clone())]).into(),
+    );
 
     let all = Query::GetMany(vec!["k".into(); 33]);
-    assert_eq!(test_store.store.evaluate(&all, LogTime::ZERO), Ok(Response::LeftOut));
+    assert_eq!(
+        test_store.store.evaluate(&all, LogTime::ZERO),
+        Ok(Response::LeftOut)
+    );
     let mut steps = vec![Step::Query(Query::Get("k".into())); 40];
-    steps.push(Step::Add { key: "n".into(), delta: 1 });
-    let response = test_store.store.apply(at(2), Command::Transaction { watched: Vec::new(), steps });
-    let Response::Many(replies) = response else { panic!("not the response of a transaction: {response:?}") };
+    steps.push(Step::Add {
+        key: "n".into(),
+        delta: 1,
+    });
+    let response = test_store.store.apply(
+        at(2),
+        Command::Transaction {
+            watched: Vec::new(),
+            steps,
+        },
+    );
+    let Response::Many(replies) = response else {
+        panic!("not the response of a transaction: {response:?}")
+    };
     assert_eq!((replies.len(), &replies[0]), (41, &Response::Value(long)));
     assert_eq!(replies[31..], vec![Response::LeftOut; 10]);
-    assert_eq!(test_store.apply_at(0, "GET n"), value("1"), "the write was applied");
+    assert_eq!(
+        test_store.apply_at(0, "GET n"),
+        value("1"),
+        "the write was applied"
+    );
 }

@@ -25,7 +25,10 @@ fn leader_killed_and_restarted_converges() {
     cluster.start_member(leader);
     cluster.assert_converged();
     let before = ["MGET", "before-1", "before-2", "before-3"];
-    assert_eq!(cluster.query(leader, &before), Ok(["v"; 3].map(str::to_owned).to_vec()));
+    assert_eq!(
+        cluster.query(leader, &before),
+        Ok(["v"; 3].map(str::to_owned).to_vec())
+    );
     assert_eq!(cluster.query(leader, &["DBSIZE"]), Ok(5));
 }
 
@@ -52,7 +55,9 @@ fn leader_killed_only_in_flight_request_has_unknown_outcome() {
         });
         let wait_for_writes = || {
             let enough = acknowledged.load(Ordering::Relaxed) + 50;
-            eventually_blocking("more writes", || acknowledged.load(Ordering::Relaxed) >= enough);
+            eventually_blocking("more writes", || {
+                acknowledged.load(Ordering::Relaxed) >= enough
+            });
         };
         wait_for_writes();
         cluster.kill(leader);
@@ -63,7 +68,9 @@ fn leader_killed_only_in_flight_request_has_unknown_outcome() {
     let acknowledged = acknowledged.into_inner();
     // A connection without pipelining has at most 1 request in flight.
     assert!(unknown <= 1, "{unknown} requests ended unknown");
-    let counted: i64 = cluster.query(follower, &["GET", "n"]).expect("the I/O succeeds");
+    let counted: i64 = cluster
+        .query(follower, &["GET", "n"])
+        .expect("the I/O succeeds");
     assert!(
         (acknowledged..=acknowledged + unknown).contains(&counted),
         "{acknowledged} + {unknown} unknown: {counted}"

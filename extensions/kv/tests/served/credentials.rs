@@ -46,16 +46,43 @@ fn peer_with_wrong_or_no_secret_is_rejected() {
         &cluster,
         &mut with_credentials(&cluster, 3, &["--secret-file", &directory.path("other")]),
     );
-    assert!(output.contains("were given different secrets; give all nodes the same"), "{output}");
+    assert!(
+        output.contains("were given different secrets; give all nodes the same"),
+        "{output}"
+    );
     let output = assert_peer_rejected(&cluster, &mut with_credentials(&cluster, 3, &[]));
-    assert!(output.contains("demands proof of a shared secret, and node 3 was given none"), "{output}");
+    assert!(
+        output.contains("demands proof of a shared secret, and node 3 was given none"),
+        "{output}"
+    );
     directory.write("long", vec![b'x'; 5_000]);
-    let nowhere = format!("cannot read the shared secret from {}: ", directory.path("nowhere"));
+    let nowhere = format!(
+        "cannot read the shared secret from {}: ",
+        directory.path("nowhere")
+    );
     for (file, words) in [
-        ("short", ["has 6 bytes, at least 16 are needed", "`openssl rand -hex 32` makes one"]),
-        ("long", ["has 5000 bytes, at most 4096 are taken", "is it the right file?"]),
+        (
+            "short",
+            [
+                "has 6 bytes, at least 16 are needed",
+                "`openssl rand -hex 32` makes one",
+            ],
+        ),
+        (
+            "long",
+            [
+                "has 5000 bytes, at most 4096 are taken",
+                "is it the right file?",
+            ],
+        ),
         ("nowhere", [&nowhere, "correct its path or its rights"]),
-        (".", ["cannot read the shared secret from", "correct its path or its rights"]),
+        (
+            ".",
+            [
+                "cannot read the shared secret from",
+                "correct its path or its rights",
+            ],
+        ),
     ] {
         assert_start_fails(
             &mut with_credentials(&cluster, 3, &["--secret-file", &directory.path(file)]),
@@ -70,7 +97,9 @@ fn peer_with_wrong_or_no_secret_is_rejected() {
 fn assert_start_fails(command: &mut Command, words: &[&str]) {
     let output = output_of(command).expect_err("the member fails to start");
     assert!(output.starts_with("kv: node 3: "), "{output}");
-    let causes = output.lines().filter(|line| !line.starts_with("kv: remedy: "));
+    let causes = output
+        .lines()
+        .filter(|line| !line.starts_with("kv: remedy: "));
     assert_eq!(causes.count(), 1, "a single cause: {output}");
     for words in words {
         assert!(output.contains(words), "{output:?} lacks {words:?}");
@@ -92,7 +121,10 @@ fn assert_usage_error(command: &mut Command, missing: &[&str]) {
 fn tls_options_incomplete_give_usage_error() {
     let cluster = Cluster::start();
     for (given, missing) in [
-        (&["--tls-cert", "a"][..], &["--tls-key <FILE>", "--tls-ca <FILE>"][..]),
+        (
+            &["--tls-cert", "a"][..],
+            &["--tls-key <FILE>", "--tls-ca <FILE>"][..],
+        ),
         (&["--tls-key", "a"], &["--tls-cert <FILE>"]),
         (&["--tls-ca", "a"], &["--tls-cert <FILE>"]),
         (&["--tls-cert", "a", "--tls-key", "b"], &["--tls-ca <FILE>"]),
@@ -107,8 +139,8 @@ fn tls_options_incomplete_give_usage_error() {
         assert_usage_error(&mut with_credentials(&cluster, 3, given), missing);
     }
     for option in ["--tls-cert", "--tls-key", "--tls-ca", "--secret-file"] {
-        let output =
-            output_of(&mut with_credentials(&cluster, 3, &[option])).expect_err("its value is missing");
+        let output = output_of(&mut with_credentials(&cluster, 3, &[option]))
+            .expect_err("its value is missing");
         let words = format!("a value is required for '{option} <FILE>' but none was supplied");
         assert!(output.contains(&words), "{output:?} lacks {words:?}");
     }
@@ -120,8 +152,10 @@ fn peer_with_secret_among_peers_without_is_rejected() {
     let secret = directory.write("secret", "0123456789abcdef0123456789abcdef\n");
     let mut cluster = Cluster::start();
     cluster.kill(3);
-    let output =
-        assert_peer_rejected(&cluster, &mut with_credentials(&cluster, 3, &["--secret-file", &secret]));
+    let output = assert_peer_rejected(
+        &cluster,
+        &mut with_credentials(&cluster, 3, &["--secret-file", &secret]),
+    );
     let words = "node 3 demands proof of a shared secret, and node ";
     assert!(
         output.contains(words) && output.contains(" was given none; give all nodes the same"),

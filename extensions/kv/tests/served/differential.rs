@@ -34,7 +34,10 @@ impl RedisServer {
         processes.launch(1, command.args(["--save", ""]).args(options));
         let port = processes.port(1, "redis");
         eventually_blocking("redis-server", || TcpStream::connect(("127.0.0.1", port)));
-        Some(Self { _processes: processes, port })
+        Some(Self {
+            _processes: processes,
+            port,
+        })
     }
 }
 
@@ -44,7 +47,9 @@ pub(crate) struct RawConnection(TcpStream);
 impl RawConnection {
     pub(crate) fn connect(port: u16) -> Self {
         let stream = TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
-        stream.set_read_timeout(Some(TIMEOUT)).expect("the timeout can be set");
+        stream
+            .set_read_timeout(Some(TIMEOUT))
+            .expect("the timeout can be set");
         stream.set_nodelay(true).expect("TCP_NODELAY can be set");
         Self(stream)
     }
@@ -60,13 +65,17 @@ impl RawConnection {
     /// Sends a single command, and returns its RESP2 reply.
     pub(crate) fn query(&mut self, bytes: &[u8]) -> String {
         let is_whole = |reply: &[u8]| {
-            decode(reply).expect("the reply is valid RESP2").is_some_and(|(_, end)| end >= reply.len())
+            decode(reply)
+                .expect("the reply is valid RESP2")
+                .is_some_and(|(_, end)| end >= reply.len())
         };
         self.send_until(bytes, is_whole).escape_ascii().to_string()
     }
 
     fn send_until(&mut self, bytes: &[u8], is_whole: impl Fn(&[u8]) -> bool) -> Vec<u8> {
-        self.0.write_all(bytes).expect("the server accepts the bytes");
+        self.0
+            .write_all(bytes)
+            .expect("the server accepts the bytes");
         let (mut reply, mut chunk) = (Vec::new(), [0; 4096]);
         while !is_whole(&reply) {
             let count = self.0.read(&mut chunk).expect("the server replies in time");
@@ -78,7 +87,9 @@ impl RawConnection {
 
     /// Sends `bytes`, and returns all replies until the server closes the connection.
     fn send_until_closed(mut self, bytes: &[u8]) -> String {
-        self.0.write_all(bytes).expect("the server accepts the bytes");
+        self.0
+            .write_all(bytes)
+            .expect("the server accepts the bytes");
         let mut reply = Vec::new();
         let closed = self.0.read_to_end(&mut reply);
         closed.unwrap_or_else(|error| panic!("{} and then {error}", reply.escape_ascii()));
@@ -96,7 +107,9 @@ pub(crate) fn encode(words: &[&str]) -> Vec<u8> {
 
 /// Splits a line at spaces. `''` stands for the empty word.
 pub(crate) fn words(line: &str) -> Vec<&str> {
-    line.split(' ').map(|word| if word == "''" { "" } else { word }).collect()
+    line.split(' ')
+        .map(|word| if word == "''" { "" } else { word })
+        .collect()
 }
 
 /// The commands to send. A line with only a number is a sleep, in tenths of a second.
@@ -104,7 +117,9 @@ const LINES: &str = include_str!("commands.txt");
 
 #[test]
 fn listed_commands_reply_as_in_redis() {
-    let Some(redis_server) = RedisServer::start() else { return };
+    let Some(redis_server) = RedisServer::start() else {
+        return;
+    };
     let cluster = Cluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
     let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.port(id, "redis")));
@@ -122,10 +137,14 @@ fn listed_commands_reply_as_in_redis() {
         // Rotates through the members, which must all reply alike.
         let ours = members[number % MEMBERS.len()].exchange(&bytes);
         let expected = redis.exchange(&bytes);
-        if let Some((ours, expected)) = seconds_left(line, &ours).zip(seconds_left(line, &expected)) {
+        if let Some((ours, expected)) = seconds_left(line, &ours).zip(seconds_left(line, &expected))
+        {
             // A TTL is set in the section that reads it. The servers count from different moments of that section.
             let tolerance = (section_start.elapsed() + Duration::from_millis(500)).as_secs();
-            assert!(ours.abs_diff(expected) <= tolerance, "{line}: {ours} s, but {expected} s in Redis");
+            assert!(
+                ours.abs_diff(expected) <= tolerance,
+                "{line}: {ours} s, but {expected} s in Redis"
+            );
         } else {
             assert_eq!(comparable(line, ours), comparable(line, expected), "{line}");
         }
@@ -135,7 +154,11 @@ fn listed_commands_reply_as_in_redis() {
 /// Returns the response to `TTL` for a key that has a time to live.
 fn seconds_left(line: &str, response: &str) -> Option<u64> {
     line.strip_prefix("TTL ")?;
-    response.strip_prefix(':')?.strip_suffix("\\r\\n")?.parse().ok()
+    response
+        .strip_prefix(':')?
+        .strip_suffix("\\r\\n")?
+        .parse()
+        .ok()
 }
 
 /// Sorts the reply to KEYS, whose order is unspecified in Redis. Returns other replies unchanged.
@@ -150,24 +173,34 @@ fn comparable(line: &str, reply: String) -> String {
 
 #[test]
 fn random_pipelines_reply_as_in_redis() {
-    let Some(redis_server) = RedisServer::start() else { return };
+    let Some(redis_server) = RedisServer::start() else {
+        return;
+    };
     let cluster = Cluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
     let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.port(id, "redis")));
     let (mut random, start) = (Random::new(7), Instant::now());
     for round in 0..60 {
-        let lines: Vec<String> = (0..=random.below(200)).map(|_| command(&mut random)).collect();
+        let lines: Vec<String> = (0..=random.below(200))
+            .map(|_| command(&mut random))
+            .collect();
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encode(&words(line))).collect();
         let ours = members[round % MEMBERS.len()].exchange(&bytes);
         let (expected, elapsed) = (redis.exchange(&bytes), start.elapsed());
-        assert_eq!(round_ttls(ours, elapsed), round_ttls(expected, elapsed), "round {round}: {lines:?}");
+        assert_eq!(
+            round_ttls(ours, elapsed),
+            round_ttls(expected, elapsed),
+            "round {round}: {lines:?}"
+        );
     }
 }
 
 /// Replaces each TTL that can remain of 1,000 s after at most `elapsed` with 1,000 s. The servers count from different moments.
 fn round_ttls(replies: String, elapsed: Duration) -> String {
     let remaining = 999_u64.saturating_sub(elapsed.as_secs())..1000;
-    remaining.fold(replies, |replies, ttl| replies.replace(&format!(":{ttl}\\r\\n"), ":1000\\r\\n"))
+    remaining.fold(replies, |replies, ttl| {
+        replies.replace(&format!(":{ttl}\\r\\n"), ":1000\\r\\n")
+    })
 }
 
 /// Returns a random command.
@@ -216,10 +249,12 @@ fn command(random: &mut Random) -> String {
     ];
     let form = random.pick(&FORMS).expect("the list is not empty");
     let fill = |word| match word {
-        "k" => *random.pick(&["a", "b", "c", "d"]).expect("the list is not empty"),
-        "v" => {
-            *random.pick(&["1", "-7", "text", "''", "9223372036854775807"]).expect("the list is not empty")
-        }
+        "k" => *random
+            .pick(&["a", "b", "c", "d"])
+            .expect("the list is not empty"),
+        "v" => *random
+            .pick(&["1", "-7", "text", "''", "9223372036854775807"])
+            .expect("the list is not empty"),
         word => word,
     };
     form.split(' ').map(fill).collect::<Vec<_>>().join(" ")
@@ -227,7 +262,9 @@ fn command(random: &mut Random) -> String {
 
 #[test]
 fn protocol_errors_close_connection_as_in_redis() {
-    let Some(redis_server) = RedisServer::start() else { return };
+    let Some(redis_server) = RedisServer::start() else {
+        return;
+    };
     let cluster = Cluster::start();
     let table: [&[u8]; 10] = [
         b"*x\r\n",
@@ -251,7 +288,9 @@ fn protocol_errors_close_connection_as_in_redis() {
 #[test]
 fn authentication_replies_as_in_redis() {
     const OPTIONS: [&str; 2] = ["--requirepass", "open sesame"];
-    let Some(redis_server) = RedisServer::start_with(&OPTIONS) else { return };
+    let Some(redis_server) = RedisServer::start_with(&OPTIONS) else {
+        return;
+    };
     let mut cluster = Cluster::unstarted(&OPTIONS);
     cluster.start_member(1); // the commands of this test need no quorum
     let ports = [cluster.port(1, "redis"), redis_server.port];
@@ -292,21 +331,33 @@ fn authentication_replies_as_in_redis() {
         }
     }
     for port in ports {
-        let hello_reply =
-            RawConnection::connect(port).exchange(&encode(&["HELLO", "3", "AUTH", "default", "open sesame"]));
+        let hello_reply = RawConnection::connect(port).exchange(&encode(&[
+            "HELLO",
+            "3",
+            "AUTH",
+            "default",
+            "open sesame",
+        ]));
         assert!(hello_reply.starts_with("%7\\r\\n"), "{hello_reply}");
     }
     let long = "x".repeat(16 << 10);
     for bytes in [
         &b"*11\r\n"[..],
         b"*2\r\n$4\r\nECHO\r\n$16385\r\n",
-        &[encode(&["ECHO", &long]), encode(&["ECHO", &(long.clone() + "x")])].concat(),
+        &[
+            encode(&["ECHO", &long]),
+            encode(&["ECHO", &(long.clone() + "x")]),
+        ]
+        .concat(),
     ] {
         let [ours, redis] = ports.map(|port| RawConnection::connect(port).send_until_closed(bytes));
         assert_eq!(ours, redis, "{}", bytes.escape_ascii());
     }
-    let authenticated =
-        [encode(&["AUTH", "open sesame"]), encode(&["ECHO", &long.repeat(2)]), encode(&["QUIT"])];
+    let authenticated = [
+        encode(&["AUTH", "open sesame"]),
+        encode(&["ECHO", &long.repeat(2)]),
+        encode(&["QUIT"]),
+    ];
     let [ours, redis] =
         ports.map(|port| RawConnection::connect(port).send_until_closed(&authenticated.concat()));
     assert_eq!(ours, redis);
@@ -314,11 +365,19 @@ fn authentication_replies_as_in_redis() {
 
 #[test]
 fn resp3_replies_as_in_redis() {
-    let Some(redis_server) = RedisServer::start() else { return };
+    let Some(redis_server) = RedisServer::start() else {
+        return;
+    };
     let cluster = Cluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
     let mut ours = RawConnection::connect(cluster.port(3, "redis"));
-    for line in ["HELLO 4", "HELLO x", "HELLO 3 SETNAME a SETNAME", "HELLO 3 SETNAME a", "CLIENT GETNAME"] {
+    for line in [
+        "HELLO 4",
+        "HELLO x",
+        "HELLO 3 SETNAME a SETNAME",
+        "HELLO 3 SETNAME a",
+        "CLIENT GETNAME",
+    ] {
         let bytes = encode(&words(line));
         let (ours, redis) = (ours.exchange(&bytes), redis.exchange(&bytes));
         if line.ends_with("SETNAME a") {
@@ -330,9 +389,19 @@ fn resp3_replies_as_in_redis() {
     }
     let bytes = encode(&words("COMMAND INFO get"));
     for reply in [ours.exchange(&bytes), redis.exchange(&bytes)] {
-        assert!(reply.starts_with("*1\\r\\n*10\\r\\n$3\\r\\nget\\r\\n:2\\r\\n~"), "{reply}");
+        assert!(
+            reply.starts_with("*1\\r\\n*10\\r\\n$3\\r\\nget\\r\\n:2\\r\\n~"),
+            "{reply}"
+        );
     }
-    for line in ["GET none", "MSET a 1", "MGET a none", "SET b 2 GET", "CONFIG GET databases", "INCR a"] {
+    for line in [
+        "GET none",
+        "MSET a 1",
+        "MGET a none",
+        "SET b 2 GET",
+        "CONFIG GET databases",
+        "INCR a",
+    ] {
         let bytes = encode(&words(line));
         assert_eq!(ours.exchange(&bytes), redis.exchange(&bytes), "{line}");
     }

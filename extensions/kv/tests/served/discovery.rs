@@ -45,7 +45,9 @@ fn discovery_bootstraps_follows_move_and_replaces_dead_member() {
         (!members.contains(&dead) && !members.contains("learner")).then_some(())
     });
     machines.assert_has_all_keys(3);
-    let warnings = [0, 1].map(|at| machines.page(at, "/status.json").unwrap()).concat();
+    let warnings = [0, 1]
+        .map(|at| machines.page(at, "/status.json").unwrap())
+        .concat();
     assert!(
         warnings.contains("is suspected to be dead") && warnings.contains("has been dead for"),
         "{warnings}"
@@ -58,15 +60,26 @@ fn waiting_machine_is_healthy_and_says_what_it_waits_for() {
     machines.start(0, &[]);
     let ready = machines.wait_for_page(0, "/ready", "1 of 3 expected machines");
     let silent = machines.address(2, "peer");
-    assert!(ready.starts_with("HTTP/1.1 503 ") && ready.contains(&silent), "{ready}");
+    assert!(
+        ready.starts_with("HTTP/1.1 503 ") && ready.contains(&silent),
+        "{ready}"
+    );
     machines.process(0).signal("-HUP");
     machines.process(0).wait_for_log("for UDP as well as TCP");
-    for (path, part) in [("/health", "\nok"), ("/", &*silent), ("/metrics", "\nquorate_discovery_machines{")]
-    {
+    for (path, part) in [
+        ("/health", "\nok"),
+        ("/", &*silent),
+        ("/metrics", "\nquorate_discovery_machines{"),
+    ] {
         let page = machines.page(0, path).unwrap();
-        assert!(page.starts_with("HTTP/1.1 200 ") && page.contains(part), "{page}");
+        assert!(
+            page.starts_with("HTTP/1.1 200 ") && page.contains(part),
+            "{page}"
+        );
     }
-    RERUN.until_blocking("quorate status", || machines.quorate(0, &["status"]).contains("1 of 3 expected"));
+    RERUN.until_blocking("quorate status", || {
+        machines.quorate(0, &["status"]).contains("1 of 3 expected")
+    });
 
     machines.start(1, &[]);
     machines.wait_for_page(1, "/ready", "2 of 3 expected machines");
@@ -89,8 +102,22 @@ fn http_on_port_of_listen_fails_with_address_and_options() {
     let (address, peer) = (machines.address(0, "peer"), machines.address(1, "peer"));
     let mut command = kv();
     command
-        .args(["node", "--seeds", &peer, "--expect", "3", "--peer-listen", &peer, "--data"])
+        .args([
+            "node",
+            "--seeds",
+            &peer,
+            "--expect",
+            "3",
+            "--peer-listen",
+            &peer,
+            "--data",
+        ])
         .arg(machines.data(0));
     let error = output_of(command.args(["--listen", &address, "--http", &address])).unwrap_err();
-    assert!(error.contains(&format!("--http {address} and --listen {address} use the same port")), "{error}");
+    assert!(
+        error.contains(&format!(
+            "--http {address} and --listen {address} use the same port"
+        )),
+        "{error}"
+    );
 }

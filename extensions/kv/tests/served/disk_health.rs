@@ -22,8 +22,14 @@ fn unstarted(options: &[&str]) -> Cluster {
     // Building the program may take minutes, during which the backoff of a failed snapshot would
     // outgrow the timeouts.
     operator_tool();
-    let cluster =
-        Cluster::unstarted(&[&OBSERVED[..], &["--client-admin-secret-file", "operator"], options].concat());
+    let cluster = Cluster::unstarted(
+        &[
+            &OBSERVED[..],
+            &["--client-admin-secret-file", "operator"],
+            options,
+        ]
+        .concat(),
+    );
     cluster.write_file("operator", "secret of the operators");
     cluster
 }
@@ -47,15 +53,24 @@ impl Cluster {
 
     fn assert_has_keys(&self, id: u64) {
         for number in 0..KEYS {
-            let read = || self.query::<Option<String>>(id, &["GET", &format!("key-{number}")]).ok();
-            assert_eq!(eventually_blocking("a read", read), Some(value(number)), "at member {id}");
+            let read = || {
+                self.query::<Option<String>>(id, &["GET", &format!("key-{number}")])
+                    .ok()
+            };
+            assert_eq!(
+                eventually_blocking("a read", read),
+                Some(value(number)),
+                "at member {id}"
+            );
         }
     }
 
     /// Takes a snapshot on member `id`, and returns its file.
     fn take_snapshot(&self, id: u64) -> PathBuf {
         RERUN.until_blocking("a snapshot", || self.back_up(id));
-        files(&self.data(id).join("snapshots"), "snap").pop().expect("the snapshot has a file")
+        files(&self.data(id).join("snapshots"), "snap")
+            .pop()
+            .expect("the snapshot has a file")
     }
 
     /// Makes the snapshots of member `id` fail until the returned function is called. Permissions would not stop root.
@@ -76,8 +91,12 @@ fn value(number: usize) -> String {
 
 /// Returns the files in `directory` that have `extension`, in ascending order.
 fn files(directory: &Path, extension: &str) -> Vec<PathBuf> {
-    let paths = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> = paths.filter(|path| path.extension().is_some_and(|it| it == extension)).collect();
+    let paths = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let mut paths: Vec<_> = paths
+        .filter(|path| path.extension().is_some_and(|it| it == extension))
+        .collect();
     paths.sort();
     paths
 }
@@ -89,9 +108,12 @@ fn damage(file: &Path) {
 /// Overwrites a byte of the value `number` in `file`, in place.
 fn damage_value(file: &Path, number: usize) {
     let (bytes, value) = (fs::read(file).unwrap(), value(number));
-    let offset = bytes.windows(value.len()).position(|window| window == value.as_bytes());
+    let offset = bytes
+        .windows(value.len())
+        .position(|window| window == value.as_bytes());
     let file = fs::File::options().write(true).open(file).unwrap();
-    file.write_all_at(b"?", offset.expect("the file has the value") as u64).unwrap();
+    file.write_all_at(b"?", offset.expect("the file has the value") as u64)
+        .unwrap();
 }
 
 #[test]
@@ -109,7 +131,9 @@ fn damaged_snapshot_of_running_member_is_replaced() {
     assert!(!file.exists(), "the replacement has a higher index");
     [1, 2].into_iter().for_each(|id| cluster.kill(id));
     cluster.start_member(1);
-    cluster.check_problem(1, "data_damaged", words, false).unwrap();
+    cluster
+        .check_problem(1, "data_damaged", words, false)
+        .unwrap();
     cluster.start_member(3);
     cluster.assert_has_keys(1);
 }
@@ -138,7 +162,9 @@ fn damaged_entry_needed_by_lagging_member_stops_nobody() {
     let mut cluster = unstarted(&["--scrub-rate", "0"]);
     cluster.start_with_keys();
     cluster.kill(3);
-    eventually_blocking("a write", || cluster.query::<String>(1, &["SET", "late", &value(KEYS)]));
+    eventually_blocking("a write", || {
+        cluster.query::<String>(1, &["SET", "late", &value(KEYS)])
+    });
     // A restart empties the cache of entries.
     for id in [1, 2] {
         cluster.kill(id);
@@ -162,7 +188,9 @@ fn failed_snapshot_of_idle_member_is_retried() {
     let mut cluster = unstarted(&[]);
     cluster.start_with_keys();
     let unblock = cluster.block_snapshots(1);
-    cluster.admin(1, &["snapshot"]).expect_err("the snapshot fails");
+    cluster
+        .admin(1, &["snapshot"])
+        .expect_err("the snapshot fails");
     cluster.wait_for_problem(1, "snapshot_failed", "cannot take a snapshot");
     unblock();
     cluster.wait_until_cleared(1, "snapshot_failed", "cannot take a snapshot");
@@ -209,12 +237,19 @@ fn damaged_snapshot_of_only_member_prevents_start() {
     let cluster = Cluster::unstarted(&[]);
     let mut command = cluster.command_as("node", 1, &[1]);
     let process = cluster.start_substitute(1, &mut command);
-    eventually_blocking("a write", || cluster.query::<String>(1, &["SET", "key", &value(7)]));
-    cluster.admin(1, &["snapshot"]).expect("the snapshot succeeds");
+    eventually_blocking("a write", || {
+        cluster.query::<String>(1, &["SET", "key", &value(7)])
+    });
+    cluster
+        .admin(1, &["snapshot"])
+        .expect("the snapshot succeeds");
     assert!(process.end_by("-TERM"));
     damage(&files(&cluster.data(1).join("snapshots"), "snap")[0]);
     let refusal = output_of(&mut command).expect_err("the member fails to start");
-    assert!(refusal.contains("no other member") && refusal.contains("restore a backup"), "{refusal}");
+    assert!(
+        refusal.contains("no other member") && refusal.contains("restore a backup"),
+        "{refusal}"
+    );
 }
 
 /// A tmpfs with space for 3 segments. Mounting needs privileges.
@@ -223,9 +258,13 @@ struct Mounted(PathBuf);
 impl Mounted {
     fn at(path: PathBuf) -> Option<Self> {
         fs::create_dir(&path).unwrap();
-        let mounted =
-            Command::new("mount").args(["-t", "tmpfs", "-o", "size=200m", "kv"]).arg(&path).output();
-        mounted.is_ok_and(|output| output.status.success()).then(|| Self(path))
+        let mounted = Command::new("mount")
+            .args(["-t", "tmpfs", "-o", "size=200m", "kv"])
+            .arg(&path)
+            .output();
+        mounted
+            .is_ok_and(|output| output.status.success())
+            .then(|| Self(path))
     }
 }
 
@@ -244,25 +283,37 @@ fn low_and_full_disk_are_problems_until_space_returns() {
     };
     cluster.start_with_keys();
     let bytes = |name| cluster.metric(1, name, "").unwrap();
-    eventually_blocking("the spare to count", || bytes("quorate_data_bytes") > 64 * MIB);
+    eventually_blocking("the spare to count", || {
+        bytes("quorate_data_bytes") > 64 * MIB
+    });
     assert_eq!(bytes("quorate_disk_capacity_bytes"), 200 * MIB);
 
     let (path, chunk) = (disk.0.join("ballast"), vec![1; MIB as usize]);
     let mut ballast = fs::File::create(&path).unwrap();
     (0..120).for_each(|_| ballast.write_all(&chunk).unwrap());
     cluster.wait_for_problem(2, "disk_low", "its disk has only");
-    eventually_blocking("the ballast to count", || bytes("quorate_disk_free_bytes") < 20 * MIB);
+    eventually_blocking("the ballast to count", || {
+        bytes("quorate_disk_free_bytes") < 20 * MIB
+    });
 
     while ballast.write_all(&chunk).is_ok() {}
     let large = "x".repeat(200_000);
     eventually_blocking("the log to need another segment", || {
         drop(cluster.query::<String>(2, &["SET", "large", &large]));
-        (cluster.metric(1, "quorate_problems", "kind=\"disk_full\"").unwrap() > 0).then_some(())
+        (cluster
+            .metric(1, "quorate_problems", "kind=\"disk_full\"")
+            .unwrap()
+            > 0)
+        .then_some(())
     });
     cluster.wait_for_problem(2, "disk_full", "its disk is full");
     cluster.wait_for_page(1, "/ready", " 503 ");
     let tolerate = |failures| {
-        [2, 3].map(|id| cluster.metric(id, "quorate_failures_tolerated", "").unwrap()) == [failures; 2]
+        [2, 3].map(|id| {
+            cluster
+                .metric(id, "quorate_failures_tolerated", "")
+                .unwrap()
+        }) == [failures; 2]
     };
     eventually_blocking("no failure to be tolerated", || tolerate(0));
 

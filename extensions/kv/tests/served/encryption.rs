@@ -12,7 +12,13 @@ use tests::wait::eventually_blocking;
 /// Returns an unstarted cluster with the additional `options`, whose members present the certificate for 127.0.0.1 to clients.
 fn encrypting(directory: &Files, options: &[&str]) -> Cluster {
     let (certificate, key) = (directory.path("host.pem"), directory.path("host-key.pem"));
-    Cluster::unstarted(&[options, &["--client-tls-cert", &certificate, "--client-tls-key", &key]].concat())
+    Cluster::unstarted(
+        &[
+            options,
+            &["--client-tls-cert", &certificate, "--client-tls-key", &key],
+        ]
+        .concat(),
+    )
 }
 
 #[test]
@@ -23,7 +29,10 @@ fn redis_clients_connect_with_tls() {
     let directory = Files::new().with_new_certificates();
     let [port] = free_ports();
     let (address, port) = (format!("127.0.0.1:{port}"), port.to_string());
-    let mut cluster = encrypting(&directory, &["--requirepass", "sesame", "--tls-listen", &address]);
+    let mut cluster = encrypting(
+        &directory,
+        &["--requirepass", "sesame", "--tls-listen", &address],
+    );
     cluster.start_member(1); // the commands of this test need no quorum
     let echo = |text: &str, authority: &str| {
         let mut client = Command::new("redis-cli");
@@ -41,12 +50,24 @@ fn redis_clients_connect_with_tls() {
         )
     };
     let output = status(&["--tls-ca", &directory.path("ca.pem")]);
-    assert!(output.as_ref().is_ok_and(|output| output.contains("node 1 ")), "{output:?}");
-    assert!(status(&[]).is_err(), "the TLS port rejects plaintext clients");
+    assert!(
+        output
+            .as_ref()
+            .is_ok_and(|output| output.contains("node 1 ")),
+        "{output:?}"
+    );
+    assert!(
+        status(&[]).is_err(),
+        "the TLS port rejects plaintext clients"
+    );
 
-    fs::copy(directory.path("ca.pem"), directory.path("first-ca.pem")).expect("a file can be copied");
+    fs::copy(directory.path("ca.pem"), directory.path("first-ca.pem"))
+        .expect("a file can be copied");
     let long = "x".repeat(3 << 20);
-    assert!(echo(&long, &directory.path("first-ca.pem")).trim_end() == long, "the whole text is echoed");
+    assert!(
+        echo(&long, &directory.path("first-ca.pem")).trim_end() == long,
+        "the whole text is echoed"
+    );
 
     let directory = directory.with_new_certificates();
     cluster.process(1).signal("-HUP");
@@ -70,8 +91,18 @@ fn browsers_connect_with_tls() {
     let mut cluster = encrypting(&directory, &["--https", &address]);
     cluster.start_member(1);
     let get = |scheme: &str| {
-        let (url, authority) = (format!("{scheme}://{address}/health"), directory.path("ca.pem"));
-        output_of(Command::new("curl").args(["-sS", "--noproxy", "*", "--cacert", &authority, &url]))
+        let (url, authority) = (
+            format!("{scheme}://{address}/health"),
+            directory.path("ca.pem"),
+        );
+        output_of(Command::new("curl").args([
+            "-sS",
+            "--noproxy",
+            "*",
+            "--cacert",
+            &authority,
+            &url,
+        ]))
     };
     assert_eq!(get("https"), Ok("ok".to_owned()));
     assert!(get("http").is_err());
@@ -81,7 +112,22 @@ fn browsers_connect_with_tls() {
 fn client_port_with_certificate_requires_tls() {
     let directory = Files::new().with_new_certificates();
     let cluster = encrypting(&directory, &["--client-listen", "{host}:{client}"]).started();
-    let set = |options: &[&str]| output_of(cluster.session_client().args(options).args(["SET", "k", "v"]));
-    assert_eq!(set(&["--tls-ca", &directory.path("ca.pem")]), Ok("OK".to_owned()));
-    assert_refused(cluster.session_client().args(["--deadline", "1", "SET", "k", "v"]), "it demands TLS");
+    let set = |options: &[&str]| {
+        output_of(
+            cluster
+                .session_client()
+                .args(options)
+                .args(["SET", "k", "v"]),
+        )
+    };
+    assert_eq!(
+        set(&["--tls-ca", &directory.path("ca.pem")]),
+        Ok("OK".to_owned())
+    );
+    assert_refused(
+        cluster
+            .session_client()
+            .args(["--deadline", "1", "SET", "k", "v"]),
+        "it demands TLS",
+    );
 }

@@ -10,7 +10,12 @@ use tests::programs::operator_tool;
 use crate::processes::Cluster;
 
 /// The options that open the ports which the functions of this module need.
-pub(crate) const OBSERVED: [&str; 4] = ["--http", "{host}:{page}", "--client-listen", "{host}:{client}"];
+pub(crate) const OBSERVED: [&str; 4] = [
+    "--http",
+    "{host}:{page}",
+    "--client-listen",
+    "{host}:{client}",
+];
 
 impl Cluster {
     /// Returns the response of the status page, with the password of `--requirepass` if that is
@@ -26,18 +31,28 @@ impl Cluster {
     pub(crate) fn wait_for_page(&self, id: u64, path: &str, part: &str) -> String {
         RERUN.until_blocking(part, || {
             let page = self.page(id, path).map_err(|error| error.to_string())?;
-            if page.contains(part) { Ok(page) } else { Err(page) }
+            if page.contains(part) {
+                Ok(page)
+            } else {
+                Err(page)
+            }
         })
     }
 
     /// Returns the sum of the samples of the metric `name` that have `label`. Fails if there is
     /// none.
     pub(crate) fn metric(&self, id: u64, name: &str, label: &str) -> Result<i64, String> {
-        let metrics = self.page(id, "/metrics").map_err(|error| error.to_string())?;
+        let metrics = self
+            .page(id, "/metrics")
+            .map_err(|error| error.to_string())?;
         let start = format!("{name}{{");
-        let samples = metrics.lines().filter(|line| line.starts_with(&start) && line.contains(label));
+        let samples = metrics
+            .lines()
+            .filter(|line| line.starts_with(&start) && line.contains(label));
         let values = samples.map(|line| line.rsplit(' ').next().unwrap().parse::<i64>().unwrap());
-        values.reduce(|sum, value| sum + value).ok_or_else(|| format!("{name} is missing: {metrics}"))
+        values
+            .reduce(|sum, value| sum + value)
+            .ok_or_else(|| format!("{name} is missing: {metrics}"))
     }
 
     /// Returns the command `quorate` for a member. The file `operator` has the secret, if it
@@ -55,7 +70,10 @@ impl Cluster {
     pub(crate) fn quorate(&self, id: u64, words: &[&str]) -> String {
         let output = run_to_end(self.operator(id).args(words));
         let bytes = [output.stdout, output.stderr].concat();
-        String::from_utf8_lossy(&bytes).split_whitespace().collect::<Vec<_>>().join(" ")
+        String::from_utf8_lossy(&bytes)
+            .split_whitespace()
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// Checks that the metrics, the status page and `quorate status` all show a problem of `kind`
@@ -68,10 +86,20 @@ impl Cluster {
         expected: bool,
     ) -> Result<String, String> {
         let count = self.metric(id, "quorate_problems", &format!("kind=\"{kind}\""))?;
-        let page = self.page(id, "/status.json").map_err(|error| error.to_string())?;
+        let page = self
+            .page(id, "/status.json")
+            .map_err(|error| error.to_string())?;
         let status = self.quorate(id, &["status"]);
-        let shown = [count > 0, page.contains(&format!("\"kind\":\"{kind}\"")), status.contains(words)];
-        if shown == [expected; 3] { Ok(status) } else { Err(format!("{shown:?} {page} {status}")) }
+        let shown = [
+            count > 0,
+            page.contains(&format!("\"kind\":\"{kind}\"")),
+            status.contains(words),
+        ];
+        if shown == [expected; 3] {
+            Ok(status)
+        } else {
+            Err(format!("{shown:?} {page} {status}"))
+        }
     }
 
     /// Waits until a member shows a problem, and returns the output of `quorate status`.
@@ -81,14 +109,20 @@ impl Cluster {
 
     /// Waits until a member no longer shows a problem.
     pub(crate) fn wait_until_cleared(&self, id: u64, kind: &str, words: &str) {
-        RERUN.until_blocking(&format!("{kind} to clear"), || self.check_problem(id, kind, words, false));
+        RERUN.until_blocking(&format!("{kind} to clear"), || {
+            self.check_problem(id, kind, words, false)
+        });
     }
 
     /// Waits until the status page, the metrics and `quorate status` of a member show no problem at
     /// all.
     pub(crate) fn wait_until_healthy(&self, id: u64) {
         self.wait_for_page(id, "/status.json", "\"problems\":[]");
-        RERUN.until_blocking("the metrics", || self.metric(id, "quorate_problems", "") == Ok(0));
-        RERUN.until_blocking("quorate status", || self.quorate(id, &["status"]).contains("No problems."));
+        RERUN.until_blocking("the metrics", || {
+            self.metric(id, "quorate_problems", "") == Ok(0)
+        });
+        RERUN.until_blocking("quorate status", || {
+            self.quorate(id, &["status"]).contains("No problems.")
+        });
     }
 }

@@ -44,13 +44,24 @@ fn text_log_has_time_and_level_and_escapes_names() {
     let files = Files::new();
     // The limit causes a warning of kv itself.
     let options = ["--cluster", HOSTILE_NAME, "--value-bytes-max", "60MB"];
-    for path in logs_of(&files, |_, command| command.args(options).env("QUORATE_LOG_FORMAT", "")) {
+    for path in logs_of(&files, |_, command| {
+        command.args(options).env("QUORATE_LOG_FORMAT", "")
+    }) {
         let log = fs::read_to_string(path).unwrap();
-        assert!(log.contains("cluster=a\\nERROR forged") && log.contains("--value-bytes-max is"), "{log}");
+        assert!(
+            log.contains("cluster=a\\nERROR forged") && log.contains("--value-bytes-max is"),
+            "{log}"
+        );
         for line in log.split_terminator('\n') {
             let words: Vec<&str> = line.split_whitespace().collect();
-            assert!(words[0].starts_with("20") && words[0].ends_with('Z'), "{line}");
-            assert!(["INFO", "WARN"].contains(&words[1]) && !line.contains(char::is_control), "{line:?}");
+            assert!(
+                words[0].starts_with("20") && words[0].ends_with('Z'),
+                "{line}"
+            );
+            assert!(
+                ["INFO", "WARN"].contains(&words[1]) && !line.contains(char::is_control),
+                "{line:?}"
+            );
         }
     }
 }
@@ -68,26 +79,55 @@ fn json_log_by_flag_or_variable_is_read_by_incident() {
     });
     for path in &paths {
         let log = fs::read_to_string(path).unwrap();
-        let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
-        assert!(lines.iter().all(|line| line["timestamp"].is_string() && line["level"].is_string()), "{log}");
-        assert!(lines.iter().any(|line| line["span"]["cluster"] == HOSTILE_NAME), "{log}");
+        let lines: Vec<Value> = log
+            .lines()
+            .map(|line| serde_json::from_str(line).expect(line))
+            .collect();
+        assert!(
+            lines
+                .iter()
+                .all(|line| line["timestamp"].is_string() && line["level"].is_string()),
+            "{log}"
+        );
+        assert!(
+            lines
+                .iter()
+                .any(|line| line["span"]["cluster"] == HOSTILE_NAME),
+            "{log}"
+        );
     }
     // The example needs Raft, though it reads the logs of any engine.
     if cfg!(feature = "raft") {
         let page = files.path("incident.html");
-        let printed =
-            output_of(Command::new(programs::example("incident")).args(["--html", &page]).args(&paths));
-        assert!(printed.as_ref().is_ok_and(|printed| !printed.contains("skipped")), "{printed:?}");
-        assert!(fs::read_to_string(page).unwrap().contains("Log lines of 3 nodes"));
+        let printed = output_of(
+            Command::new(programs::example("incident"))
+                .args(["--html", &page])
+                .args(&paths),
+        );
+        assert!(
+            printed
+                .as_ref()
+                .is_ok_and(|printed| !printed.contains("skipped")),
+            "{printed:?}"
+        );
+        assert!(
+            fs::read_to_string(page)
+                .unwrap()
+                .contains("Log lines of 3 nodes")
+        );
     }
 }
 
 #[test]
 fn failed_start_with_json_log_is_a_json_line() {
     let cluster = Cluster::unstarted(&["--log-format", "json", "--secret-file", "/nowhere/secret"]);
-    let line: Value = serde_json::from_str(&output_of(&mut cluster.command(1)).unwrap_err()).unwrap();
+    let line: Value =
+        serde_json::from_str(&output_of(&mut cluster.command(1)).unwrap_err()).unwrap();
     assert!(
-        line["level"] == "ERROR" && line["fields"]["message"].to_string().contains("/nowhere/secret"),
+        line["level"] == "ERROR"
+            && line["fields"]["message"]
+                .to_string()
+                .contains("/nowhere/secret"),
         "{line}"
     );
 }

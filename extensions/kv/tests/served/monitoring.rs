@@ -21,7 +21,9 @@ const PASSWORD: &str = "sesame";
 
 /// Returns the path of a file that the status page ships for monitoring.
 fn shipped(name: &str) -> PathBuf {
-    tests::root().join("extensions/status-page/monitoring").join(name)
+    tests::root()
+        .join("extensions/status-page/monitoring")
+        .join(name)
 }
 
 /// Starts members with a status page, a password and, if the build has TLS, certificates. Writes and reads through member 1.
@@ -32,9 +34,11 @@ fn start_cluster() -> (Cluster, Files) {
     #[cfg(feature = "tls")]
     let files = files.with_new_certificates();
     #[cfg(feature = "tls")]
-    for (option, file) in
-        [("--tls-cert", "node-{id}.pem"), ("--tls-key", "node-{id}-key.pem"), ("--tls-ca", "ca.pem")]
-    {
+    for (option, file) in [
+        ("--tls-cert", "node-{id}.pem"),
+        ("--tls-key", "node-{id}-key.pem"),
+        ("--tls-ca", "ca.pem"),
+    ] {
         cluster.add_options(&[option, &files.path(file)]);
     }
     cluster.add_options(&["--secret-file", &files.write("secret", "0123456789abcdef")]);
@@ -50,45 +54,89 @@ fn is_unavailable(text: &str) -> bool {
 }
 
 fn scrape(cluster: &Cluster, id: u64) -> String {
-    let response = http::get_with_token(&cluster.address(id, "page"), "/metrics", PASSWORD).unwrap();
+    let response =
+        http::get_with_token(&cluster.address(id, "page"), "/metrics", PASSWORD).unwrap();
     http::status_and_body(&response).1.to_owned()
 }
 
 /// Returns the cells of each table row under the heading `section` of `docs/monitoring.md` that starts with code.
 fn documented(section: &str) -> Vec<Vec<String>> {
     let page = fs::read_to_string(tests::root().join("docs/monitoring.md")).unwrap();
-    let section = page.split("\n## ").find(|text| text.lines().next() == Some(section)).unwrap();
-    let cells = |row: &str| row.split('|').skip(1).map(|cell| cell.trim().replace('`', "")).collect();
-    section.lines().filter(|line| line.starts_with("| `")).map(cells).collect()
+    let section = page
+        .split("\n## ")
+        .find(|text| text.lines().next() == Some(section))
+        .unwrap();
+    let cells = |row: &str| {
+        row.split('|')
+            .skip(1)
+            .map(|cell| cell.trim().replace('`', ""))
+            .collect()
+    };
+    section
+        .lines()
+        .filter(|line| line.starts_with("| `"))
+        .map(cells)
+        .collect()
 }
 
 #[test]
 fn scrape_has_exactly_the_documented_metrics() {
     let (cluster, files) = start_cluster();
-    let rows = documented("Metrics").into_iter().filter(|row| !is_unavailable(&row[0]));
+    let rows = documented("Metrics")
+        .into_iter()
+        .filter(|row| !is_unavailable(&row[0]));
     let expected: BTreeSet<String> = rows.map(|row| format!("{} {}", row[0], row[1])).collect();
     let text = eventually_blocking("a scrape of the leader", || {
-        Some(scrape(&cluster, cluster.leader()))
-            .filter(|text| !selected::capabilities().leader || text.contains("quorate_peer_matched_index"))
+        Some(scrape(&cluster, cluster.leader())).filter(|text| {
+            !selected::capabilities().leader || text.contains("quorate_peer_matched_index")
+        })
     });
-    let types: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")).collect();
-    assert_eq!(types.iter().map(ToString::to_string).collect::<BTreeSet<_>>(), expected);
-    assert_eq!(types.len(), expected.len(), "each metric occurs once: {text}");
-    if is_installed("promtool", "scrape_has_exactly_the_documented_metrics, the lint") {
+    let types: Vec<&str> = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("# TYPE "))
+        .collect();
+    assert_eq!(
+        types
+            .iter()
+            .map(ToString::to_string)
+            .collect::<BTreeSet<_>>(),
+        expected
+    );
+    assert_eq!(
+        types.len(),
+        expected.len(),
+        "each metric occurs once: {text}"
+    );
+    if is_installed(
+        "promtool",
+        "scrape_has_exactly_the_documented_metrics, the lint",
+    ) {
         let file = fs::File::open(files.write("scrape", text)).unwrap();
-        output_of(Command::new("promtool").args(["check", "metrics"]).stdin(file)).unwrap();
+        output_of(
+            Command::new("promtool")
+                .args(["check", "metrics"])
+                .stdin(file),
+        )
+        .unwrap();
     }
 }
 
 #[test]
 fn counters_without_an_exporter_count_requests() {
     let (cluster, _files) = start_cluster();
-    let names = ["proposals_total", "reads_total", "write_seconds_count", "frames_received_total"];
+    let names = [
+        "proposals_total",
+        "reads_total",
+        "write_seconds_count",
+        "frames_received_total",
+    ];
     let counts = || {
         let text = scrape(&cluster, 1);
         names.map(|name| {
             let series = format!("quorate_{name}{{cluster=\"kv\",node=\"1\"}} ");
-            text.lines().find_map(|line| line.strip_prefix(&series)?.parse::<u64>().ok()).expect(name)
+            text.lines()
+                .find_map(|line| line.strip_prefix(&series)?.parse::<u64>().ok())
+                .expect(name)
         })
     };
     let before = counts();
@@ -106,13 +154,30 @@ fn counters_without_an_exporter_count_requests() {
 fn alert_rules_are_documented_and_pass_promtool() {
     let [rules, tests] =
         ["alerts.yml", "alerts.test.yml"].map(|name| fs::read_to_string(shipped(name)).unwrap());
-    let alerts: Vec<&str> = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
-    assert_eq!(documented("Alerts").iter().map(|row| &row[0]).collect::<Vec<_>>(), alerts);
+    let alerts: Vec<&str> = rules
+        .lines()
+        .filter_map(|line| line.trim().strip_prefix("- alert: "))
+        .collect();
+    assert_eq!(
+        documented("Alerts")
+            .iter()
+            .map(|row| &row[0])
+            .collect::<Vec<_>>(),
+        alerts
+    );
     for alert in alerts {
-        assert!(tests.contains(&format!("alertname=\"{alert}\"")), "no test fires {alert}");
+        assert!(
+            tests.contains(&format!("alertname=\"{alert}\"")),
+            "no test fires {alert}"
+        );
     }
     if is_installed("promtool", "alert_rules_are_documented_and_pass_promtool") {
-        output_of(Command::new("promtool").args(["test", "rules"]).arg(shipped("alerts.test.yml"))).unwrap();
+        output_of(
+            Command::new("promtool")
+                .args(["test", "rules"])
+                .arg(shipped("alerts.test.yml")),
+        )
+        .unwrap();
     }
 }
 
@@ -138,10 +203,21 @@ impl Prometheus {
         });
         let [port] = free_ports();
         let mut command = Command::new("prometheus");
-        command.args(["--config.file", &files.write("prometheus.yml", config.to_string())]);
+        command.args([
+            "--config.file",
+            &files.write("prometheus.yml", config.to_string()),
+        ]);
         command.args(["--storage.tsdb.path", &files.path("prometheus")]);
-        command.args(["--web.listen-address", &format!("127.0.0.1:{port}"), "--log.level", "error"]);
-        Self { _process: Process::start(&mut command), port }
+        command.args([
+            "--web.listen-address",
+            &format!("127.0.0.1:{port}"),
+            "--log.level",
+            "error",
+        ]);
+        Self {
+            _process: Process::start(&mut command),
+            port,
+        }
     }
 
     /// Returns the field `data` of a response of the HTTP API, or `None` while Prometheus starts. Panics if the request is invalid.
@@ -149,7 +225,9 @@ impl Prometheus {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).ok()?;
         stream.set_read_timeout(Some(TIMEOUT)).ok()?;
         // HTTP/1.0 has no chunks.
-        stream.write_all(format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n").as_bytes()).ok()?;
+        stream
+            .write_all(format!("GET /api/v1/{path} HTTP/1.0\r\n\r\n").as_bytes())
+            .ok()?;
         let response = io::read_to_string(stream).ok()?;
         let mut body: Value = serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()?;
         assert_eq!(body["status"], "success", "{path}: {body}");
@@ -158,9 +236,13 @@ impl Prometheus {
 
     /// Waits until `query` returns a series.
     fn wait_for_series(&self, query: &str) {
-        let encoded = query.bytes().fold(String::new(), |all, byte| format!("{all}%{byte:02x}"));
+        let encoded = query
+            .bytes()
+            .fold(String::new(), |all, byte| format!("{all}%{byte:02x}"));
         eventually_blocking(query, || {
-            self.get(&format!("query?query={encoded}"))?["result"].get(0).map(drop)
+            self.get(&format!("query?query={encoded}"))?["result"]
+                .get(0)
+                .map(drop)
         });
     }
 }
@@ -171,7 +253,11 @@ fn fields<'a>(value: &'a Value, name: &str) -> Vec<&'a str> {
         Value::Array(items) => items.iter().flat_map(|item| fields(item, name)).collect(),
         Value::Object(map) => {
             let nested = map.values().flat_map(|item| fields(item, name));
-            map.get(name).and_then(Value::as_str).into_iter().chain(nested).collect()
+            map.get(name)
+                .and_then(Value::as_str)
+                .into_iter()
+                .chain(nested)
+                .collect()
         }
         _ => Vec::new(),
     }
@@ -180,16 +266,22 @@ fn fields<'a>(value: &'a Value, name: &str) -> Vec<&'a str> {
 /// Returns each metric of quorate in a PromQL expression, with its label matchers.
 fn selectors(query: &str) -> impl Iterator<Item = &str> {
     query.match_indices("quorate_").map(|(start, _)| {
-        let rest = query[start..].trim_start_matches(|sign: char| sign.is_ascii_lowercase() || sign == '_');
-        let rest =
-            rest.strip_prefix('{').and_then(|rest| rest.split_once('}')).map_or(rest, |(_, rest)| rest);
+        let rest = query[start..]
+            .trim_start_matches(|sign: char| sign.is_ascii_lowercase() || sign == '_');
+        let rest = rest
+            .strip_prefix('{')
+            .and_then(|rest| rest.split_once('}'))
+            .map_or(rest, |(_, rest)| rest);
         &query[start..query.len() - rest.len()]
     })
 }
 
 #[test]
 fn alerts_and_dashboard_work_on_a_real_prometheus() {
-    if !is_installed("prometheus", "alerts_and_dashboard_work_on_a_real_prometheus") {
+    if !is_installed(
+        "prometheus",
+        "alerts_and_dashboard_work_on_a_real_prometheus",
+    ) {
         return;
     }
     let (mut cluster, files) = start_cluster();
@@ -202,7 +294,9 @@ fn alerts_and_dashboard_work_on_a_real_prometheus() {
     let queries = fields(&rules, "query");
     assert_eq!(queries.len(), documented("Alerts").len());
     let series = queries.into_iter().flat_map(selectors);
-    series.filter(|series| !is_unavailable(series)).for_each(|series| prometheus.wait_for_series(series));
+    series
+        .filter(|series| !is_unavailable(series))
+        .for_each(|series| prometheus.wait_for_series(series));
 
     cluster.kill(3);
     let mut command = cluster.command(3);
@@ -212,13 +306,22 @@ fn alerts_and_dashboard_work_on_a_real_prometheus() {
     prometheus.wait_for_series("ALERTS{alertname=\"QuorateNoFailureTolerated\"}");
 
     // The cluster has a problem now, so every panel has data.
-    let dashboard: Value = serde_json::from_slice(&fs::read(shipped("dashboard.json")).unwrap()).unwrap();
+    let dashboard: Value =
+        serde_json::from_slice(&fs::read(shipped("dashboard.json")).unwrap()).unwrap();
     let queries = fields(&dashboard["panels"], "expr");
     assert!(queries.len() >= dashboard["panels"].as_array().unwrap().len());
     for query in queries.into_iter().filter(|query| !is_unavailable(query)) {
-        prometheus.wait_for_series(&query.replace("$cluster", "kv").replace("$__rate_interval", "1m"));
+        prometheus.wait_for_series(
+            &query
+                .replace("$cluster", "kv")
+                .replace("$__rate_interval", "1m"),
+        );
     }
-    let variable = fields(&dashboard["templating"], "query").into_iter().flat_map(selectors).next().unwrap();
+    let variable = fields(&dashboard["templating"], "query")
+        .into_iter()
+        .flat_map(selectors)
+        .next()
+        .unwrap();
     prometheus.wait_for_series(&format!("{variable}{{cluster=\"kv\"}}"));
 
     drop(cut_off);
@@ -229,5 +332,10 @@ fn alerts_and_dashboard_work_on_a_real_prometheus() {
     prometheus.wait_for_series("ALERTS{alertname=\"QuorateNoQuorum\"}");
     prometheus.wait_for_series("count(ALERTS{alertname=\"QuorateMemberDown\"}) == 2");
     let rules = eventually_blocking("the rules", || prometheus.get("rules"));
-    assert!(fields(&rules, "health").iter().all(|health| *health == "ok"), "{rules}");
+    assert!(
+        fields(&rules, "health")
+            .iter()
+            .all(|health| *health == "ok"),
+        "{rules}"
+    );
 }

@@ -17,7 +17,10 @@ fn single_member(engine: &str, cluster: &ProcessCluster) -> Command {
 fn engine_option_selects_engine<E: Engine>() {
     let cluster = ProcessCluster::default();
     let output = Process::start(&mut single_member(E::NAME.0, &cluster)).first_line();
-    assert!(output.contains(&format!("(engine {}, ", E::NAME)), "{output}");
+    assert!(
+        output.contains(&format!("(engine {}, ", E::NAME)),
+        "{output}"
+    );
 }
 
 tests::on_every_engine!(tests::each: engine_option_selects_engine);
@@ -26,8 +29,12 @@ tests::on_every_engine!(tests::each: engine_option_selects_engine);
 #[test]
 fn lease_option_with_leaderless_engine_prevents_start() {
     let cluster = ProcessCluster::default();
-    let exit =
-        tests::process::run_to_end(single_member("paxos", &cluster).args(["--lease-drift-ppm", "1000"]));
+    let exit = tests::process::run_to_end(
+        single_member("paxos", &cluster).args(["--lease-drift-ppm", "1000"]),
+    );
     let output = String::from_utf8_lossy(&exit.stderr).into_owned();
-    assert!(!exit.status.success() && output.contains("is for engines with a leader"), "{output}");
+    assert!(
+        !exit.status.success() && output.contains("is for engines with a leader"),
+        "{output}"
+    );
 }

@@ -18,8 +18,8 @@ use tests::ports::free_ports;
 fn passwords_and_secrets_grant_only_their_permissions() {
     let directory = Files::new();
     let password = directory.write("password", "open sesame\n");
-    let [service, operator] =
-        ["service", "operator"].map(|name| directory.write(name, format!("secret of the {name}\n")));
+    let [service, operator] = ["service", "operator"]
+        .map(|name| directory.write(name, format!("secret of the {name}\n")));
     let cluster = Cluster::start_with(&[
         "--requirepass",
         "sesame",
@@ -37,19 +37,44 @@ fn passwords_and_secrets_grant_only_their_permissions() {
         let address = format!("{user}127.0.0.1:{}", cluster.port(1, "redis"));
         command(&["ADMIN", "MEMBERS"]).query(&mut connect(&address)?)
     };
-    let code = |user| members(user).expect_err("the request is denied").code().map(str::to_owned);
-    assert_eq!([code(""), code(":sesame@")], [Some("NOAUTH".to_owned()), Some("NOPERM".to_owned())]);
+    let code = |user| {
+        members(user)
+            .expect_err("the request is denied")
+            .code()
+            .map(str::to_owned)
+    };
+    assert_eq!(
+        [code(""), code(":sesame@")],
+        [Some("NOAUTH".to_owned()), Some("NOPERM".to_owned())]
+    );
     assert!(members("admin:open%20sesame@").is_ok_and(|members| members.contains("node 3: voter")));
 
     let admin = |variable: &str, file: &[&str]| {
-        output_of(cluster.admin_client(2).args(file).arg("members").env("REDISCLI_AUTH", variable))
+        output_of(
+            cluster
+                .admin_client(2)
+                .args(file)
+                .arg("members")
+                .env("REDISCLI_AUTH", variable),
+        )
     };
     for wrong in ["", "sesame"] {
         let output = admin(wrong, &[]).expect_err("the request is denied");
-        assert!(output.contains("NOAUTH") && output.contains("--password-file"), "{output}");
+        assert!(
+            output.contains("NOAUTH") && output.contains("--password-file"),
+            "{output}"
+        );
     }
-    for right in [admin("open sesame", &[]), admin("sesame", &["--password-file", &password])] {
-        assert!(right.as_ref().is_ok_and(|members| members.contains("node 3: voter")), "{right:?}");
+    for right in [
+        admin("open sesame", &[]),
+        admin("sesame", &["--password-file", &password]),
+    ] {
+        assert!(
+            right
+                .as_ref()
+                .is_ok_and(|members| members.contains("node 3: voter")),
+            "{right:?}"
+        );
     }
 
     let get = |secret: &str| {
@@ -60,13 +85,23 @@ fn passwords_and_secrets_grant_only_their_permissions() {
                 .env("QUORATE_SECRET_FILE", secret),
         )
     };
-    assert_eq!([get(&service), get(&operator)], ["v", "v"].map(|value| Ok(value.to_owned())));
-    assert_refused(cluster.session_client().args(["--deadline", "1", "GET", "k"]), "secret");
+    assert_eq!(
+        [get(&service), get(&operator)],
+        ["v", "v"].map(|value| Ok(value.to_owned()))
+    );
+    assert_refused(
+        cluster
+            .session_client()
+            .args(["--deadline", "1", "GET", "k"]),
+        "secret",
+    );
     let snapshot = |secret: &str| {
         let secret = Secret::from_file(secret).expect("the secret is valid");
         let member = cluster.address(1, "client");
         let admin = AdminClient::remote("kv", [member], Some(secret));
-        tokio::runtime::Runtime::new().expect("a runtime").block_on(admin.take_snapshot())
+        tokio::runtime::Runtime::new()
+            .expect("a runtime")
+            .block_on(admin.take_snapshot())
     };
     assert!(snapshot(&service).is_err() && snapshot(&operator).is_ok());
 }
@@ -76,20 +111,39 @@ fn open_port_causes_warning_or_prevents_start() {
     let cluster = Cluster::unstarted(&[]);
     let output = |options: &[&str]| {
         let address = format!("0.0.0.0:{}", cluster.port(1, "redis"));
-        cluster.start_substitute(1, cluster.command(1).args(["--listen", &address]).args(options)).log()
+        cluster
+            .start_substitute(
+                1,
+                cluster
+                    .command(1)
+                    .args(["--listen", &address])
+                    .args(options),
+            )
+            .log()
     };
     let open = output(&[]);
-    assert_eq!(open.matches("can change all data: set --requirepass-file, or").count(), 1, "{open}");
+    assert_eq!(
+        open.matches("can change all data: set --requirepass-file, or")
+            .count(),
+        1,
+        "{open}"
+    );
     let closed = output(&["--requirepass", "sesame"]);
     assert!(!closed.contains("can change all data"), "{closed}");
 
     let [port] = free_ports();
     let open = format!("0.0.0.0:{port}");
-    for (option, remedy) in [("--client-listen", "--client-secret-file"), ("--peer-listen", "--secret-file")]
-    {
+    for (option, remedy) in [
+        ("--client-listen", "--client-secret-file"),
+        ("--peer-listen", "--secret-file"),
+    ] {
         let half_closed = ["--requirepass", "sesame", option, &open];
-        let refused = output_of(cluster.command(1).args(half_closed)).expect_err("the member fails to start");
-        assert!(refused.contains(&format!("{open} would be open to anybody")), "{refused}");
+        let refused =
+            output_of(cluster.command(1).args(half_closed)).expect_err("the member fails to start");
+        assert!(
+            refused.contains(&format!("{open} would be open to anybody")),
+            "{refused}"
+        );
         assert!(refused.contains(&format!("set {remedy}, too")), "{refused}");
     }
 }
@@ -100,12 +154,21 @@ fn failed_authentication_is_counted_and_logged() {
     let address = cluster.address(1, "redis");
     let guess = || {
         for _ in 0..2 {
-            connect(&format!(":guess@{address}")).map(drop).expect_err("the input is rejected");
+            connect(&format!(":guess@{address}"))
+                .map(drop)
+                .expect_err("the input is rejected");
         }
-        let info: String = cluster.query(1, &["INFO", "stats"]).expect("INFO needs no leader");
+        let info: String = cluster
+            .query(1, &["INFO", "stats"])
+            .expect("INFO needs no leader");
         assert!(info.contains("acl_access_denied_auth:2\r\n"), "{info}");
     };
-    let line = wait_for_log_line(&cluster, &mut cluster.command(1), "wrong user or password", guess);
+    let line = wait_for_log_line(
+        &cluster,
+        &mut cluster.command(1),
+        "wrong user or password",
+        guess,
+    );
     assert!(line.ends_with("such attempts since the start: 1"), "{line}");
 
     let flood = || {
@@ -114,7 +177,12 @@ fn failed_authentication_is_counted_and_logged() {
         // Ends when the server disconnects the client.
         while stream.write_all(&requests).is_ok() {}
     };
-    wait_for_log_line(&cluster, &mut cluster.command(1), "authenticate within 10 s", flood);
+    wait_for_log_line(
+        &cluster,
+        &mut cluster.command(1),
+        "authenticate within 10 s",
+        flood,
+    );
 }
 
 #[test]
@@ -125,8 +193,12 @@ fn idle_unauthenticated_connections_are_evicted_for_clients() {
     let open_idle_connections =
         || [(); 5].map(|()| TcpStream::connect(&address).expect("the member accepts connections"));
     let mut before = open_idle_connections();
-    let mut client = connect(&format!(":sesame@{address}")).expect("the oldest idle connection is evicted");
-    assert_eq!(before[0].read(&mut [0]).expect("the connection is closed"), 0);
+    let mut client =
+        connect(&format!(":sesame@{address}")).expect("the oldest idle connection is evicted");
+    assert_eq!(
+        before[0].read(&mut [0]).expect("the connection is closed"),
+        0
+    );
     let _after = open_idle_connections();
     assert_eq!(
         command(&["PING"]).query(&mut client),

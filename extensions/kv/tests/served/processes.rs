@@ -24,7 +24,11 @@ pub(crate) fn kv() -> Command {
 /// Returns the option that selects the engine of this test. kv needs no option for its default engine.
 pub(crate) fn engine_option() -> Vec<&'static str> {
     let name = selected::name();
-    if name == DefaultEngine::NAME { Vec::new() } else { vec!["--engine", name.0] }
+    if name == DefaultEngine::NAME {
+        Vec::new()
+    } else {
+        vec!["--engine", name.0]
+    }
 }
 
 /// The IDs of the initial members.
@@ -70,7 +74,10 @@ impl Cluster {
     }
 
     pub(crate) fn unstarted_on(processes: ProcessCluster, options: &[&str]) -> Self {
-        Self { processes, options: options.iter().map(|&option| option.to_owned()).collect() }
+        Self {
+            processes,
+            options: options.iter().map(|&option| option.to_owned()).collect(),
+        }
     }
 
     /// Starts all 3 members, and waits for a leader.
@@ -101,7 +108,10 @@ impl Cluster {
 
     fn start_as(&mut self, id: u64, mut command: Command) {
         let line = self.launch(id, &mut command).first_line();
-        assert!(line.starts_with(&format!("node {id} of cluster kv")), "node {id} printed {line:?}");
+        assert!(
+            line.starts_with(&format!("node {id} of cluster kv")),
+            "node {id} printed {line:?}"
+        );
     }
 
     /// Starts `command` in place of member `id`, and waits until it serves clients. The caller owns
@@ -123,7 +133,11 @@ impl Cluster {
         command.args(["--id", &id.to_string()]);
         let list = self.address_list(members.iter().copied(), "peer");
         // Covers both equivalent forms of `--peer`: a list, and a repeated option.
-        let peers = if id == 2 { vec![&*list] } else { list.split(',').collect() };
+        let peers = if id == 2 {
+            vec![&*list]
+        } else {
+            list.split(',').collect()
+        };
         command.args(peers.into_iter().flat_map(|peer| ["--peer", peer]));
         command
     }
@@ -131,9 +145,20 @@ impl Cluster {
     /// Returns the command for the directory, the ports and the options of machine `id`.
     pub(crate) fn command_without_members(&self, subcommand: &str, id: u64) -> Command {
         let mut command = self.command_for(id, KV, subcommand);
-        let own = ["--data", "{data}", "--listen", "{host}:{redis}", "--peer-listen", "{host}:{peer}"];
-        let options = own.into_iter().chain(self.options.iter().map(String::as_str));
-        command.args(["--engine", selected::name().0]).args(options.map(|option| self.expand(id, option)));
+        let own = [
+            "--data",
+            "{data}",
+            "--listen",
+            "{host}:{redis}",
+            "--peer-listen",
+            "{host}:{peer}",
+        ];
+        let options = own
+            .into_iter()
+            .chain(self.options.iter().map(String::as_str));
+        command
+            .args(["--engine", selected::name().0])
+            .args(options.map(|option| self.expand(id, option)));
         command
     }
 
@@ -152,8 +177,12 @@ impl Cluster {
     /// Adds the joining node `id` through the member `via`, and promotes it to voter.
     pub(crate) fn add_voter(&self, via: u64, id: u64) {
         let address = self.address(id, "peer");
-        for words in [&["add", &id.to_string(), &address][..], &["promote", &id.to_string()]] {
-            self.admin(via, words).unwrap_or_else(|error| panic!("{words:?}: {error}"));
+        for words in [
+            &["add", &id.to_string(), &address][..],
+            &["promote", &id.to_string()],
+        ] {
+            self.admin(via, words)
+                .unwrap_or_else(|error| panic!("{words:?}: {error}"));
         }
     }
 
@@ -167,43 +196,69 @@ impl Cluster {
 
     /// Adds options for every later start of a member.
     pub(crate) fn add_options(&mut self, options: &[&str]) {
-        self.options.extend(options.iter().map(|&option| option.to_owned()));
+        self.options
+            .extend(options.iter().map(|&option| option.to_owned()));
     }
 
     /// Returns the value of `--requirepass`.
     pub(crate) fn password(&self) -> Option<&String> {
-        self.options.iter().skip_while(|option| *option != "--requirepass").nth(1)
+        self.options
+            .iter()
+            .skip_while(|option| *option != "--requirepass")
+            .nth(1)
     }
 
     /// Connects to a member, with the password of `--requirepass` if that option is set.
     pub(crate) fn connect(&self, id: u64) -> RedisResult<Connection> {
-        let user = self.password().map(|password| format!(":{password}@")).unwrap_or_default();
+        let user = self
+            .password()
+            .map(|password| format!(":{password}@"))
+            .unwrap_or_default();
         connect(&format!("{user}{}", self.address(id, "redis")))
     }
 
     /// Sends a command on a new connection.
-    pub(crate) fn query<A: redis::FromRedisValue>(&self, id: u64, words: &[&str]) -> RedisResult<A> {
+    pub(crate) fn query<A: redis::FromRedisValue>(
+        &self,
+        id: u64,
+        words: &[&str],
+    ) -> RedisResult<A> {
         command(words).query(&mut self.connect(id)?)
     }
 
     /// Sets a key through a member.
     #[track_caller]
     pub(crate) fn set(&self, id: u64, key: &str, value: &str) {
-        assert_eq!(self.query(id, &["SET", key, value]), Ok("OK".to_owned()), "at member {id}");
+        assert_eq!(
+            self.query(id, &["SET", key, value]),
+            Ok("OK".to_owned()),
+            "at member {id}"
+        );
     }
 
     /// Returns a field of `INFO replication`.
     pub(crate) fn info(&self, id: u64, field: &str) -> String {
-        let info: String = self.query(id, &["INFO", "replication"]).expect("INFO needs no leader");
+        let info: String = self
+            .query(id, &["INFO", "replication"])
+            .expect("INFO needs no leader");
         let prefix = format!("{field}:");
         let line = info.lines().find_map(|line| line.strip_prefix(&prefix));
-        line.unwrap_or_else(|| panic!("INFO has no {field}: {info}")).to_owned()
+        line.unwrap_or_else(|| panic!("INFO has no {field}: {info}"))
+            .to_owned()
     }
 
     /// Waits for a leader among the running members, and returns its ID. With a leaderless engine, returns any member.
     pub(crate) fn leader(&self) -> u64 {
-        let wanted_role = if selected::capabilities().leader { "leader" } else { "peer" };
-        let leads = || self.running().into_iter().find(|id| self.info(*id, "quorate_role") == wanted_role);
+        let wanted_role = if selected::capabilities().leader {
+            "leader"
+        } else {
+            "peer"
+        };
+        let leads = || {
+            self.running()
+                .into_iter()
+                .find(|id| self.info(*id, "quorate_role") == wanted_role)
+        };
         let leader = eventually_blocking("a leader", leads);
         assert_eq!(self.info(leader, "engine"), selected::name().0);
         leader
@@ -244,7 +299,8 @@ impl Cluster {
 
 /// Connects a Redis client to `address`.
 pub(crate) fn connect(address: &str) -> RedisResult<Connection> {
-    let connection = Client::open(format!("redis://{address}/"))?.get_connection_with_timeout(TIMEOUT)?;
+    let connection =
+        Client::open(format!("redis://{address}/"))?.get_connection_with_timeout(TIMEOUT)?;
     connection.set_read_timeout(Some(TIMEOUT))?;
     Ok(connection)
 }
@@ -264,6 +320,10 @@ pub(crate) fn command(words: &[&str]) -> redis::Cmd {
 pub(crate) fn assert_refused(client: &mut Command, cause: &str) {
     eventually_blocking(cause, || {
         let error = output_of(client).expect_err("the client is refused");
-        if error.contains(cause) { Ok(()) } else { Err(error) }
+        if error.contains(cause) {
+            Ok(())
+        } else {
+            Err(error)
+        }
     });
 }

@@ -16,7 +16,10 @@ fn readlevel_accepts_valid_levels_and_rejects_others() {
     let cluster = Cluster::start();
     let mut connection = cluster.connect(2).expect("all members serve");
     for level in ["LINEARIZABLE", "lease", "OWNWRITES", "STALE 5000"] {
-        for line in [format!("CLIENT READLEVEL {level}"), format!("SET k {}", level.replace(' ', "-"))] {
+        for line in [
+            format!("CLIENT READLEVEL {level}"),
+            format!("SET k {}", level.replace(' ', "-")),
+        ] {
             assert_eq!(send(&mut connection, &line), Ok("OK".to_owned()));
         }
         let seen: String = send(&mut connection, "GET k").expect("a healthy cluster");
@@ -24,9 +27,12 @@ fn readlevel_accepts_valid_levels_and_rejects_others() {
             assert_eq!(seen, level.replace(' ', "-"));
         }
     }
-    for wrong in
-        ["CLIENT READLEVEL", "CLIENT READLEVEL best", "CLIENT READLEVEL STALE", "CLIENT READLEVEL STALE x"]
-    {
+    for wrong in [
+        "CLIENT READLEVEL",
+        "CLIENT READLEVEL best",
+        "CLIENT READLEVEL STALE",
+        "CLIENT READLEVEL STALE x",
+    ] {
         let refused: RedisResult<String> = send(&mut connection, wrong);
         let message = refused.expect_err(wrong).to_string();
         assert!(message.contains("STALE milliseconds"), "{message}");
@@ -40,14 +46,17 @@ fn lease_read_with_paused_followers_succeeds() {
     if !selected::can_take(name, Needs::Leader) {
         return;
     }
-    let cluster = Cluster::start_with(&["--lease-drift-ppm", "1000", "--election-timeout-ms", "8000"]);
+    let cluster =
+        Cluster::start_with(&["--lease-drift-ppm", "1000", "--election-timeout-ms", "8000"]);
     let leader = cluster.leader();
     let mut connection = cluster.connect(leader).expect("all members serve");
     for line in ["SET k v", "CLIENT READLEVEL LEASE"] {
         assert_eq!(send(&mut connection, line), Ok("OK".to_owned()));
     }
     let others = MEMBERS.into_iter().filter(|id| *id != leader);
-    others.clone().for_each(|id| cluster.process(id).signal("-STOP"));
+    others
+        .clone()
+        .for_each(|id| cluster.process(id).signal("-STOP"));
     let seen: RedisResult<String> = send(&mut connection, "GET k");
     others.for_each(|id| cluster.process(id).signal("-CONT"));
     assert_eq!(seen, Ok("v".to_owned()));
@@ -83,5 +92,8 @@ fn member_without_quorum_serves_only_local_read_levels() {
     });
     assert_eq!(send(&mut connection, "READWRITE"), Ok("OK".to_owned()));
     let refused: RedisResult<String> = send(&mut connection, "GET k");
-    assert_eq!(refused.expect_err("there is no quorum").code(), Some("CLUSTERDOWN"));
+    assert_eq!(
+        refused.expect_err("there is no quorum").code(),
+        Some("CLUSTERDOWN")
+    );
 }

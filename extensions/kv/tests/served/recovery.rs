@@ -15,7 +15,11 @@ use crate::selected;
 
 /// Runs `kv unsafely-recover` on the data directory of member 1.
 fn recover(data: &Path, words: &[&str]) -> Result<String, String> {
-    output_of(kv().args(["unsafely-recover", "--id", "1", "--data"]).arg(data).args(words))
+    output_of(
+        kv().args(["unsafely-recover", "--id", "1", "--data"])
+            .arg(data)
+            .args(words),
+    )
 }
 
 #[test]
@@ -29,9 +33,15 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
     fs::rename(cluster.data(1), &survivor).unwrap();
 
     let shown = recover(&survivor, &[]).unwrap();
-    assert!(shown.contains("is lost, and it is unknown") && shown.contains("Nothing was done."), "{shown}");
+    assert!(
+        shown.contains("is lost, and it is unknown") && shown.contains("Nothing was done."),
+        "{shown}"
+    );
     let refused = recover(&survivor, &["--cluster", "other"]).unwrap_err();
-    assert!(refused.contains("belongs to cluster kv, not other"), "{refused}");
+    assert!(
+        refused.contains("belongs to cluster kv, not other"),
+        "{refused}"
+    );
     let copy = survivor.with_file_name("copy-of-1");
     copy_directory(&survivor, &copy);
     let copy_output = recover(&copy, &[]).unwrap();
@@ -44,14 +54,38 @@ fn recovery_needs_confirmation_for_its_disk_and_keeps_data() {
     let recover_accepting = |accepted: &str| {
         recover(
             &survivor,
-            &["--new-cluster", "kv-2", "--into", new_data.to_str().unwrap(), "--accept-loss-of", accepted],
+            &[
+                "--new-cluster",
+                "kv-2",
+                "--into",
+                new_data.to_str().unwrap(),
+                "--accept-loss-of",
+                accepted,
+            ],
         )
     };
     let refused = recover_accepting("00").unwrap_err();
-    assert!(refused.contains("was not accepted for its disk"), "{refused}");
-    let new = ["--new-cluster", "kv-2", "--into", new_data.to_str().unwrap(), "--accept-loss-of", store];
-    let refused = recover(&survivor, &[&new[..], &["--initial-members", "2,3"]].concat()).unwrap_err();
-    assert!(refused.contains("choose one of them with --initial-member"), "{refused}");
+    assert!(
+        refused.contains("was not accepted for its disk"),
+        "{refused}"
+    );
+    let new = [
+        "--new-cluster",
+        "kv-2",
+        "--into",
+        new_data.to_str().unwrap(),
+        "--accept-loss-of",
+        store,
+    ];
+    let refused = recover(
+        &survivor,
+        &[&new[..], &["--initial-members", "2,3"]].concat(),
+    )
+    .unwrap_err();
+    assert!(
+        refused.contains("choose one of them with --initial-member"),
+        "{refused}"
+    );
     cluster.add_options(&["--cluster", "kv-2"]);
     if selected::capabilities().membership_change {
         recover_accepting(store).unwrap();
@@ -79,7 +113,12 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
     let survivor = cluster.data(1).with_file_name("left-of-1");
     fs::rename(cluster.data(1), &survivor).unwrap();
     let quorate = |words: &[&str]| {
-        output_of(Command::new(programs::operator_tool()).arg("recover").arg(&survivor).args(words))
+        output_of(
+            Command::new(programs::operator_tool())
+                .arg("recover")
+                .arg(&survivor)
+                .args(words),
+        )
     };
     let shown = quorate(&[]).unwrap();
     assert_eq!(shown, recover(&survivor, &[]).unwrap());
@@ -102,15 +141,24 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
             "2" => recover(&survivor, &[&new[..], &["--initial-member", "2"]].concat()),
             _ => quorate(&[&new[..], &["--id", &id]].concat()),
         };
-        assert!(done.as_ref().is_ok_and(|done| done.contains("Next steps:")), "{done:?}");
+        assert!(
+            done.as_ref().is_ok_and(|done| done.contains("Next steps:")),
+            "{done:?}"
+        );
     }
     cluster.add_options(&["--cluster", "kv-2"]);
     // A restart between the replay and the bootstrap applies nothing twice.
     cluster.start_member(2);
     cluster.kill(2);
     MEMBERS.into_iter().for_each(|id| cluster.start_member(id));
-    eventually_blocking("the new cluster", || cluster.query::<String>(3, &["GET", "in the log"]));
-    assert!(MEMBERS.into_iter().all(|id| cluster.contents(id) == contents));
+    eventually_blocking("the new cluster", || {
+        cluster.query::<String>(3, &["GET", "in the log"])
+    });
+    assert!(
+        MEMBERS
+            .into_iter()
+            .all(|id| cluster.contents(id) == contents)
+    );
 }
 
 /// `quorate recover` of commit 8f89056 wrote the directory, from a Raft survivor with a snapshot and 2 later writes. No node has started on it.
@@ -118,13 +166,21 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
 #[test]
 fn deferred_replay_of_8f89056_applies_snapshot_and_entries() {
     let mut cluster = Cluster::unstarted(&[]);
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/served/data/8f89056/recovered.tar.gz");
-    output_of(Command::new("tar").arg("-xzf").arg(archive).current_dir(cluster.directory())).unwrap();
+    let archive =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/served/data/8f89056/recovered.tar.gz");
+    output_of(
+        Command::new("tar")
+            .arg("-xzf")
+            .arg(archive)
+            .current_dir(cluster.directory()),
+    )
+    .unwrap();
     let arguments = "node --engine raft --cluster kv-2 --id 1 --data recovered --accept-moved-data \
                      --listen {host}:{redis} --peer-listen {host}:{peer} --peer 1={host}:{peer}";
     let mut command = cluster.command_for(1, crate::processes::KV, arguments);
     cluster.launch(1, &mut command);
-    let values: Vec<String> =
-        eventually_blocking("the recovered keys", || cluster.query(1, &["MGET", "in-snapshot", "in-log"]));
+    let values: Vec<String> = eventually_blocking("the recovered keys", || {
+        cluster.query(1, &["MGET", "in-snapshot", "in-log"])
+    });
     assert_eq!(values, ["2", "2"]);
 }

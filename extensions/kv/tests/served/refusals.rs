@@ -21,11 +21,17 @@ fn directory_in_use_prevents_start() {
     let cluster = Cluster::start();
     let [client, peers] = free_ports();
     let mut second = cluster.command(1);
-    second.args(["--listen", &format!("127.0.0.1:{client}"), "--peer-listen", &format!("127.0.0.1:{peers}")]);
+    second.args([
+        "--listen",
+        &format!("127.0.0.1:{client}"),
+        "--peer-listen",
+        &format!("127.0.0.1:{peers}"),
+    ]);
     let output = refused(&mut second);
     assert!(
-        output
-            .contains("is in use by another process\nkv: remedy: stop that one, or choose another directory"),
+        output.contains(
+            "is in use by another process\nkv: remedy: stop that one, or choose another directory"
+        ),
         "{output}"
     );
 }
@@ -38,7 +44,10 @@ fn log_of_other_node_prevents_start() {
     let mut wrong = cluster.command(2);
     wrong.arg("--data").arg(cluster.data(1));
     let output = refused(&mut wrong);
-    assert!(output.contains("belongs to node 1, not 2\nkv: remedy: "), "{output}");
+    assert!(
+        output.contains("belongs to node 1, not 2\nkv: remedy: "),
+        "{output}"
+    );
 }
 
 #[test]
@@ -46,7 +55,10 @@ fn log_of_other_cluster_prevents_start() {
     let mut cluster = Cluster::start();
     cluster.kill(1);
     let output = refused(cluster.command(1).args(["--cluster", "other"]));
-    assert!(output.contains("belongs to cluster kv, not other\nkv: remedy: "), "{output}");
+    assert!(
+        output.contains("belongs to cluster kv, not other\nkv: remedy: "),
+        "{output}"
+    );
 }
 
 #[test]
@@ -54,25 +66,42 @@ fn bootstrap_incomplete_errors_name_missing_member() {
     let mut cluster = Cluster::unstarted(&SESSIONS);
     [1, 2].into_iter().for_each(|id| cluster.start_member(id));
     let missing = format!("node 3 at 127.0.0.1:{}", cluster.port(3, "peer"));
-    let names_member = |output: &str| output.contains("not bootstrapped yet") && output.contains(&missing);
+    let names_member =
+        |output: &str| output.contains("not bootstrapped yet") && output.contains(&missing);
     // Runs the requests concurrently, because each request waits for its deadline.
     scope(|threads| {
         let operator = threads.spawn(|| cluster.admin(2, &["members"]));
         let client = threads.spawn(|| client(&cluster, &["--deadline", "15", "SET", "k", "v"]));
-        let refusal =
-            cluster.query::<String>(1, &["SET", "k", "v"]).expect_err("the cluster is not bootstrapped");
+        let refusal = cluster
+            .query::<String>(1, &["SET", "k", "v"])
+            .expect_err("the cluster is not bootstrapped");
         assert_eq!(refusal.code(), Some("CLUSTERDOWN"), "{refusal}");
         assert!(names_member(&refusal.to_string()), "{refusal}");
-        let output = operator.join().expect("the thread does not panic").expect_err("there is no leader");
-        assert!(output.starts_with("kv: CLUSTERDOWN") && names_member(&output), "{output}");
-        let output = client.join().expect("the thread does not panic").expect_err("there is no leader");
-        assert!(output.starts_with("kv: CLUSTERDOWN") && names_member(&output), "{output}");
+        let output = operator
+            .join()
+            .expect("the thread does not panic")
+            .expect_err("there is no leader");
+        assert!(
+            output.starts_with("kv: CLUSTERDOWN") && names_member(&output),
+            "{output}"
+        );
+        let output = client
+            .join()
+            .expect("the thread does not panic")
+            .expect_err("there is no leader");
+        assert!(
+            output.starts_with("kv: CLUSTERDOWN") && names_member(&output),
+            "{output}"
+        );
     });
-    let status = cluster.admin(1, &["status"]).expect("STATUS needs no leader");
+    let status = cluster
+        .admin(1, &["status"])
+        .expect("STATUS needs no leader");
     assert!(names_member(&status), "{status}");
     cluster.start_member(3);
-    let served =
-        eventually_blocking("the 3 members to serve", || cluster.query::<String>(1, &["SET", "k", "v"]));
+    let served = eventually_blocking("the 3 members to serve", || {
+        cluster.query::<String>(1, &["SET", "k", "v"])
+    });
     assert_eq!(served, "OK");
 }
 
@@ -82,7 +111,10 @@ fn member_of_other_cluster_is_rejected_and_logged() {
     cluster.kill(3);
     let elsewhere = cluster.data(9);
     let mut foreign_member = cluster.command(3);
-    foreign_member.args(["--cluster", "other"]).arg("--data").arg(elsewhere);
+    foreign_member
+        .args(["--cluster", "other"])
+        .arg("--data")
+        .arg(elsewhere);
     let output = assert_peer_rejected(&cluster, &mut foreign_member);
     assert!(output.contains("cluster"), "{output:?}");
 }
@@ -96,7 +128,11 @@ fn peers_differing_from_log_warn_and_log_wins() {
     let mut command = cluster.command(3);
     command.args(["--peer", &format!("4=127.0.0.1:{unused_port}")]);
     let process = cluster.start_substitute(3, &mut command);
-    assert_eq!(cluster.query(3, &["GET", "k"]), Ok("v".to_owned()), "the member still serves reads");
+    assert_eq!(
+        cluster.query(3, &["GET", "k"]),
+        Ok("v".to_owned()),
+        "the member still serves reads"
+    );
     let output = process.log();
     assert!(
         output.contains(
@@ -113,7 +149,8 @@ fn listen_address_in_use_prevents_start() {
     let taken = cluster.address(2, "redis");
     let output = refused(cluster.command(1).args(["--listen", &taken]));
     assert!(
-        output.contains("is in use\nkv: remedy: stop the other process, or serve clients elsewhere"),
+        output
+            .contains("is in use\nkv: remedy: stop the other process, or serve clients elsewhere"),
         "{output}"
     );
 }

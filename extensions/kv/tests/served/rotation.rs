@@ -43,7 +43,11 @@ impl Machines {
     /// Returns unstarted machines with the old secrets. The cluster bootstraps with `expected` machines.
     fn new(expected: u64) -> Self {
         let files = [(); 4].map(|()| Files::new());
-        let machines = Self { cluster: Cluster::unstarted(&OBSERVED), files, expected };
+        let machines = Self {
+            cluster: Cluster::unstarted(&OBSERVED),
+            files,
+            expected,
+        };
         (0..4).for_each(|at| machines.write_secrets(at, "old", None));
         machines
     }
@@ -54,8 +58,11 @@ impl Machines {
 
     fn write_secrets(&self, at: u64, current: &str, further: Option<&str>) {
         for (_, name) in CREDENTIALS {
-            let further = further.map(|age| format!("accept: {}\n", secret(name, age))).unwrap_or_default();
-            self.files(at).write(name, format!("{}\n{further}", secret(name, current)));
+            let further = further
+                .map(|age| format!("accept: {}\n", secret(name, age)))
+                .unwrap_or_default();
+            self.files(at)
+                .write(name, format!("{}\n{further}", secret(name, current)));
         }
     }
 
@@ -65,8 +72,16 @@ impl Machines {
         let seeds = self.cluster.addresses(0..self.expected, "peer");
         let mut command = self.cluster.command_without_members("node", at);
         command.args(["--seeds", &seeds, "--expect", &self.expected.to_string()]);
-        command.args(CREDENTIALS.iter().flat_map(|(option, name)| [(*option).to_owned(), files.path(name)]));
-        command.args(options.iter().map(|option| option.replace("{dir}/", &files.path(""))));
+        command.args(
+            CREDENTIALS
+                .iter()
+                .flat_map(|(option, name)| [(*option).to_owned(), files.path(name)]),
+        );
+        command.args(
+            options
+                .iter()
+                .map(|option| option.replace("{dir}/", &files.path(""))),
+        );
         self.cluster.launch(at, &mut command);
     }
 
@@ -76,22 +91,33 @@ impl Machines {
 
     /// Sends SIGHUP, and waits until the last file has been reloaded.
     fn reload(&self, at: u64) {
-        let reloads =
-            || self.cluster.process(at).output().matches("--http-password-file was read again").count();
+        let reloads = || {
+            self.cluster
+                .process(at)
+                .output()
+                .matches("--http-password-file was read again")
+                .count()
+        };
         let before = reloads();
         self.cluster.process(at).signal("-HUP");
         eventually_blocking("the reload", || reloads() > before);
     }
 
     fn log_in(&self, at: u64, user: &str, password: &str) -> Option<Connection> {
-        connect(&format!("{user}:{password}@{}", self.cluster.address(at, "redis"))).ok()
+        connect(&format!(
+            "{user}:{password}@{}",
+            self.cluster.address(at, "redis")
+        ))
+        .ok()
     }
 
     /// Waits until a new connection with the password of this `age` has written through a machine.
     fn write(&self, at: u64, age: &str) {
         eventually_blocking("a write", || {
             let mut connection = self.log_in(at, "", &secret("password", age))?;
-            command(&["SET", "k", "v"]).query::<String>(&mut connection).ok()
+            command(&["SET", "k", "v"])
+                .query::<String>(&mut connection)
+                .ok()
         });
     }
 
@@ -114,14 +140,20 @@ impl Machines {
     /// Asserts whether a machine accepts each credential of this `age` from a new client.
     #[track_caller]
     fn assert_accepts(&self, at: u64, age: &str, expected: bool) {
-        let client = |name| self.quorate(at, "client", &secret(name, age), &["status"]).is_ok();
+        let client = |name| {
+            self.quorate(at, "client", &secret(name, age), &["status"])
+                .is_ok()
+        };
         let accepted = [
             client("read"),
             client("write"),
             client("admin"),
-            self.log_in(at, "default", &secret("password", age)).is_some(),
-            self.log_in(at, "admin", &secret("adminpass", age)).is_some(),
-            self.page(at, "/metrics", &secret("page", age)).starts_with("HTTP/1.1 200"),
+            self.log_in(at, "default", &secret("password", age))
+                .is_some(),
+            self.log_in(at, "admin", &secret("adminpass", age))
+                .is_some(),
+            self.page(at, "/metrics", &secret("page", age))
+                .starts_with("HTTP/1.1 200"),
         ];
         assert_eq!(accepted, [expected; 6], "the {age} credentials");
     }
@@ -147,9 +179,15 @@ fn rotation_of_all_secrets_refuses_no_member() {
         machines.assert_accepts(1, "new", true);
         machines.assert_accepts(1, "old", further.is_some());
     }
-    assert_eq!(command(&["GET", "k"]).query(&mut established), Ok("v".to_owned()));
+    assert_eq!(
+        command(&["GET", "k"]).query(&mut established),
+        Ok("v".to_owned())
+    );
     for log in (0..3).map(|at| machines.cluster.log(at)) {
-        assert!(!log.contains("different secrets") && !log.contains("gossip from"), "{log}");
+        assert!(
+            !log.contains("different secrets") && !log.contains("gossip from"),
+            "{log}"
+        );
     }
     if selected::capabilities().membership_change {
         // Only gossip with the new key can admit this machine.
@@ -161,7 +199,8 @@ fn rotation_of_all_secrets_refuses_no_member() {
 
 #[test]
 fn member_that_missed_rotation_is_refused_until_it_reloads() {
-    let mut cluster = Cluster::unstarted(&[&OBSERVED[..], &["--secret-file", "secret-{id}"]].concat());
+    let mut cluster =
+        Cluster::unstarted(&[&OBSERVED[..], &["--secret-file", "secret-{id}"]].concat());
     for id in MEMBERS {
         cluster.write_file(&format!("secret-{id}"), secret("members", "old"));
     }
@@ -169,7 +208,9 @@ fn member_that_missed_rotation_is_refused_until_it_reloads() {
     let rotate = |cluster: &Cluster, id| {
         cluster.write_file(&format!("secret-{id}"), secret("members", "new"));
         cluster.process(id).signal("-HUP");
-        cluster.process(id).wait_for_output("--secret-file was read again");
+        cluster
+            .process(id)
+            .wait_for_output("--secret-file was read again");
     };
     cluster.terminate(3);
     rotate(&cluster, 1);
@@ -186,11 +227,17 @@ fn failed_reload_keeps_credentials_and_is_problem_until_corrected() {
     let mut machines = Machines::new(1);
     machines.start(0, &[]);
     machines.write(0, "old");
-    machines.files(0).write("admin", format!("{}\naccept: short\n", secret("admin", "new")));
+    machines.files(0).write(
+        "admin",
+        format!("{}\naccept: short\n", secret("admin", "new")),
+    );
     machines.files(0).write("password", "one\ntwo\n");
     machines.reload(0);
     machines.wait_for_log(0, "further secret 1: the shared secret has 5 bytes");
-    machines.wait_for_log(0, "A further password begins with `accept:`; it keeps the previous credentials");
+    machines.wait_for_log(
+        0,
+        "A further password begins with `accept:`; it keeps the previous credentials",
+    );
     machines.assert_accepts(0, "old", true);
     let is_reported = || {
         let status = machines.page(0, "/status.json", &secret("page", "old"));
@@ -206,7 +253,10 @@ fn failed_reload_keeps_credentials_and_is_problem_until_corrected() {
 fn sighup_before_bootstrap_reloads_gossip_key() {
     let mut machines = Machines::new(3);
     machines.start(0, &[]);
-    machines.cluster.process(0).wait_for_output("looks for cluster");
+    machines
+        .cluster
+        .process(0)
+        .wait_for_output("looks for cluster");
     (0..3).for_each(|at| machines.write_secrets(at, "new", None));
     machines.cluster.process(0).signal("-HUP");
     (1..3).for_each(|at| machines.start(at, &[]));
@@ -227,13 +277,21 @@ fn wrong_or_read_only_credential_is_refused_with_cause() {
     let read = secret("read", "old");
     let assert_refused = |port, secret: &str, words: &[&str], cause: &str| {
         let error = machines.quorate(0, port, secret, words).unwrap_err();
-        assert!(error.contains(cause) && !error.contains("no member answers"), "{error}");
+        assert!(
+            error.contains(cause) && !error.contains("no member answers"),
+            "{error}"
+        );
     };
     let needs_admin =
         "may read, not administer; give it the secret in the member's --client-admin-secret-file";
     assert_refused("client", &read, &["snapshot"], needs_admin);
     for _ in 0..3 {
-        assert_refused("client", &secret("read", "new"), &["status"], "does not accept the client's secret");
+        assert_refused(
+            "client",
+            &secret("read", "new"),
+            &["status"],
+            "does not accept the client's secret",
+        );
     }
     assert_refused(
         "client",
@@ -241,9 +299,21 @@ fn wrong_or_read_only_credential_is_refused_with_cause() {
         &["--cluster", "a\nforged line", "status"],
         "it belongs to the cluster kv",
     );
-    assert_refused("peer", &read, &["status"], "give the address of the member's client port");
+    assert_refused(
+        "peer",
+        &read,
+        &["status"],
+        "give the address of the member's client port",
+    );
     machines.wait_for_log(0, "a client dialled the members' port");
     let log = machines.cluster.log(0);
-    assert_eq!(log.matches("does not accept the client's secret").count(), 1, "{log}");
-    assert!(log.contains("forged line") && !log.contains("\nforged line"), "{log}");
+    assert_eq!(
+        log.matches("does not accept the client's secret").count(),
+        1,
+        "{log}"
+    );
+    assert!(
+        log.contains("forged line") && !log.contains("\nforged line"),
+        "{log}"
+    );
 }

@@ -17,7 +17,11 @@ struct Properties {
 
 impl Properties {
     const fn of<E: Engine>() -> Self {
-        Self { name: E::NAME, capabilities: E::CAPABILITIES, can_take: engines::can_take::<E> }
+        Self {
+            name: E::NAME,
+            capabilities: E::CAPABILITIES,
+            can_take: engines::can_take::<E>,
+        }
     }
 }
 
@@ -33,7 +37,8 @@ const ENABLED: &[Properties] = &[
 fn selected() -> &'static Properties {
     let name = env::var("QUORATE_ENGINE").unwrap_or_else(|_| DefaultEngine::NAME.0.to_owned());
     let engine = ENABLED.iter().find(|engine| engine.name.0 == name);
-    engine.unwrap_or_else(|| panic!("QUORATE_ENGINE is {name:?}, but no such engine is compiled in"))
+    engine
+        .unwrap_or_else(|| panic!("QUORATE_ENGINE is {name:?}, but no such engine is compiled in"))
 }
 
 pub(crate) fn name() -> EngineName {

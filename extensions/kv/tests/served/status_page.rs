@@ -22,41 +22,67 @@ fn status_page_with_killed_members_reports_them() {
             ("/metrics", "\nquorate_commit_index{cluster=\"kv\""),
         ] {
             let reply = cluster.page(id, path).expect("a response arrives");
-            assert!(reply.starts_with("HTTP/1.1 200 ") && reply.contains(part), "{path}: {reply}");
+            assert!(
+                reply.starts_with("HTTP/1.1 200 ") && reply.contains(part),
+                "{path}: {reply}"
+            );
         }
         cluster.wait_for_page(id, "/ready", " 200 ");
         cluster.wait_for_page(id, "/status.json", "\"state\":\"healthy\"");
     }
     let observer = cluster.leader();
-    let killed = MEMBERS.into_iter().find(|id| *id != observer).expect("the cluster has 3 members");
+    let killed = MEMBERS
+        .into_iter()
+        .find(|id| *id != observer)
+        .expect("the cluster has 3 members");
     cluster.kill(killed);
     let reports_killed_member = |status: &String| {
-        let has_remedy = !selected::capabilities().leader || status.contains(&format!(" remove {killed}\""));
+        let has_remedy =
+            !selected::capabilities().leader || status.contains(&format!(" remove {killed}\""));
         status.contains("\"state\":\"degraded\"")
             && status.contains("\"connection\":\"closed\"")
             && has_remedy
     };
     eventually_blocking("the page to name the missing member", || {
-        cluster.page(observer, "/status.json").ok().filter(reports_killed_member)
+        cluster
+            .page(observer, "/status.json")
+            .ok()
+            .filter(reports_killed_member)
     });
 
-    let last =
-        MEMBERS.into_iter().find(|id| ![observer, killed].contains(id)).expect("the cluster has 3 members");
+    let last = MEMBERS
+        .into_iter()
+        .find(|id| ![observer, killed].contains(id))
+        .expect("the cluster has 3 members");
     cluster.kill(last);
-    let reason = if selected::capabilities().leader { "majority" } else { "" };
+    let reason = if selected::capabilities().leader {
+        "majority"
+    } else {
+        ""
+    };
     let is_unready = |reply: &String| reply.contains(" 503 ") && reply.contains(reason);
     eventually_blocking("a member alone to be unready", || {
         cluster.page(observer, "/ready").ok().filter(is_unready)
     });
     assert!(
-        cluster.page(observer, "/health").expect("a response arrives").contains(" 200 "),
+        cluster
+            .page(observer, "/health")
+            .expect("a response arrives")
+            .contains(" 200 "),
         "the member stays healthy"
     );
 }
 
 #[test]
 fn status_page_with_client_password_requires_it() {
-    let options = ["--requirepass", "sesame", "--adminpass", "open", "--http", "{host}:{page}"];
+    let options = [
+        "--requirepass",
+        "sesame",
+        "--adminpass",
+        "open",
+        "--http",
+        "{host}:{page}",
+    ];
     let cluster = Cluster::unstarted(&options);
     let visit = || {
         assert!(
@@ -64,13 +90,23 @@ fn status_page_with_client_password_requires_it() {
                 .expect("a response arrives")
                 .ends_with("\r\n\r\nok\n")
         );
-        for (password, code) in [("", " 401 "), ("guess", " 401 "), ("sesame", " 200 "), ("open", " 200 ")] {
+        for (password, code) in [
+            ("", " 401 "),
+            ("guess", " 401 "),
+            ("sesame", " 200 "),
+            ("open", " 200 "),
+        ] {
             let reply = http::get_with_token(&cluster.address(1, "page"), "/metrics", password)
                 .expect("a response arrives");
             assert!(reply.contains(code), "{password}: {reply}");
         }
     };
-    wait_for_log_line(&cluster, &mut cluster.command(1), "gave a wrong password", visit);
+    wait_for_log_line(
+        &cluster,
+        &mut cluster.command(1),
+        "gave a wrong password",
+        visit,
+    );
 }
 
 #[test]
@@ -78,14 +114,29 @@ fn open_status_page_causes_warning_or_prevents_start() {
     let cluster = Cluster::unstarted(&[]);
     let [port, clients] = free_ports();
     let open = ["--http", &format!("0.0.0.0:{port}")];
-    let line = wait_for_log_line(&cluster, cluster.command(1).args(open), "can read it", || ());
-    assert!(line.contains("the status page at") && line.contains("set --requirepass-file"), "{line}");
+    let line = wait_for_log_line(
+        &cluster,
+        cluster.command(1).args(open),
+        "can read it",
+        || (),
+    );
+    assert!(
+        line.contains("the status page at") && line.contains("set --requirepass-file"),
+        "{line}"
+    );
 
     let mut secret = NamedTempFile::new().expect("a file for the test");
-    secret.write_all(b"0123456789abcdef").expect("the file is writable");
+    secret
+        .write_all(b"0123456789abcdef")
+        .expect("the file is writable");
     let mut command = cluster.command(1);
-    command.args(open).args(["--client-listen", &format!("127.0.0.1:{clients}")]);
+    command
+        .args(open)
+        .args(["--client-listen", &format!("127.0.0.1:{clients}")]);
     command.arg("--client-secret-file").arg(secret.path());
     let refused = output_of(&mut command).expect_err("the member fails to start");
-    assert!(refused.contains(&format!("0.0.0.0:{port} would be open")), "{refused}");
+    assert!(
+        refused.contains(&format!("0.0.0.0:{port} would be open")),
+        "{refused}"
+    );
 }

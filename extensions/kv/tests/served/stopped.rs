@@ -16,7 +16,8 @@ fn write(cluster: &Cluster, at: u64, count: usize) {
     let mut connection = cluster.connect(at).expect("the member accepts connections");
     let value = "v".repeat(VALUE_BYTES);
     for _ in 0..count {
-        let reply: redis::RedisResult<String> = command(&["SET", "k", &value]).query(&mut connection);
+        let reply: redis::RedisResult<String> =
+            command(&["SET", "k", &value]).query(&mut connection);
         assert_eq!(reply.as_deref(), Ok("OK"), "two of three are a majority");
     }
 }
@@ -32,7 +33,12 @@ fn paused_member_keeps_peer_memory_bounded() {
     let stopped = leader % 3 + 1;
     write(&cluster, leader, WARM_UP);
     let others: Vec<u64> = MEMBERS.into_iter().filter(|id| *id != stopped).collect();
-    let resident = |id: &u64| cluster.process(*id).status_field("VmRSS:").expect("/proc is readable");
+    let resident = |id: &u64| {
+        cluster
+            .process(*id)
+            .status_field("VmRSS:")
+            .expect("/proc is readable")
+    };
     let before: Vec<u64> = others.iter().map(resident).collect();
     cluster.process(stopped).signal("-STOP");
     let mut peak = before.clone();
@@ -43,8 +49,15 @@ fn paused_member_keeps_peer_memory_bounded() {
         }
     }
     for ((id, before), peak) in others.iter().zip(&before).zip(&peak) {
-        println!("member {id}: {} MiB before, {} MiB at most while it was stopped", before >> 10, peak >> 10);
-        assert!(peak.saturating_sub(*before) < GROWTH_KIB_MAX, "member {id} grows without a bound");
+        println!(
+            "member {id}: {} MiB before, {} MiB at most while it was stopped",
+            before >> 10,
+            peak >> 10
+        );
+        assert!(
+            peak.saturating_sub(*before) < GROWTH_KIB_MAX,
+            "member {id} grows without a bound"
+        );
     }
     cluster.process(stopped).signal("-CONT");
     cluster.assert_converged();

@@ -25,28 +25,44 @@ impl ThreeNodes {
             .arg("--data")
             .arg(data)
             .args(["--port", &first_port.to_string()]);
-        Self { dialog: Dialog::start(&mut starting).unwrap(), first_port }
+        Self {
+            dialog: Dialog::start(&mut starting).unwrap(),
+            first_port,
+        }
     }
 
     fn next_line(&mut self) -> String {
-        self.dialog.receive().expect("the process prints another line")
+        self.dialog
+            .receive()
+            .expect("the process prints another line")
     }
 
     /// Reads and checks the lines that the process prints at startup. The nodes serve clients afterwards.
     fn assert_startup_output(&mut self, data: &Path) {
         assert_eq!(self.next_line(), format!("data in {}", data.display()));
         for (id, port) in (1..=3).zip(self.first_port..) {
-            assert_eq!(self.next_line(), format!("node {id} serves on 127.0.0.1:{port}"));
+            assert_eq!(
+                self.next_line(),
+                format!("node {id} serves on 127.0.0.1:{port}")
+            );
         }
         let output = self.next_line();
-        let (leads, advice) =
-            output.split_once("; ").expect("the line has the leader and a suggested command");
+        let (leads, advice) = output
+            .split_once("; ")
+            .expect("the line has the leader and a suggested command");
         let is_led = leads.starts_with("node ") && leads.ends_with(" leads");
         assert!(
-            if selected::capabilities().leader { is_led } else { leads == "the engine has no leader" },
+            if selected::capabilities().leader {
+                is_led
+            } else {
+                leads == "the engine has no leader"
+            },
             "{output}"
         );
-        assert_eq!(advice, format!("try: redis-cli -p {} set greeting hello", self.first_port));
+        assert_eq!(
+            advice,
+            format!("try: redis-cli -p {} set greeting hello", self.first_port)
+        );
         assert_eq!(self.next_line(), "Ctrl-C stops them");
     }
 
@@ -56,7 +72,10 @@ impl ThreeNodes {
 
     /// Stops the process with SIGINT, and asserts that it exits successfully.
     fn interrupt(self) {
-        assert!(self.dialog.process.end_by("-INT"), "the process does not stop cleanly");
+        assert!(
+            self.dialog.process.end_by("-INT"),
+            "the process does not stop cleanly"
+        );
     }
 }
 
@@ -67,8 +86,12 @@ fn three_nodes_after_restart_keep_data() {
     let first_port = consecutive_ports(3);
     let mut nodes = ThreeNodes::start(&data, first_port);
     nodes.assert_startup_output(&data);
-    assert_eq!(command(&["SET", "greeting", "hello"]).query(&mut nodes.connect(1)), Ok("OK".to_owned()));
-    let seen = |nodes: &ThreeNodes, node| command(&["GET", "greeting"]).query(&mut nodes.connect(node));
+    assert_eq!(
+        command(&["SET", "greeting", "hello"]).query(&mut nodes.connect(1)),
+        Ok("OK".to_owned())
+    );
+    let seen =
+        |nodes: &ThreeNodes, node| command(&["GET", "greeting"]).query(&mut nodes.connect(node));
     for node in 1..=3 {
         assert_eq!(seen(&nodes, node), Ok("hello".to_owned()), "at node {node}");
     }
@@ -82,7 +105,10 @@ fn three_nodes_after_restart_keep_data() {
 #[test]
 #[ignore = "takes long"]
 fn redis_benchmark_on_each_node_has_no_errors() {
-    if !is_installed("redis-benchmark", "redis_benchmark_on_each_node_has_no_errors") {
+    if !is_installed(
+        "redis-benchmark",
+        "redis_benchmark_on_each_node_has_no_errors",
+    ) {
         return;
     }
     let directory = TempDir::new().expect("a temporary directory");
@@ -91,18 +117,36 @@ fn redis_benchmark_on_each_node_has_no_errors() {
     for port in nodes.first_port..nodes.first_port + 3 {
         for pipeline in ["1", "16"] {
             let mut load = Command::new("redis-benchmark");
-            load.args(["-p", &port.to_string(), "-P", pipeline, "-t", "set,get,incr"]);
+            load.args([
+                "-p",
+                &port.to_string(),
+                "-P",
+                pipeline,
+                "-t",
+                "set,get,incr",
+            ]);
             let run = load
                 .args(["-c", "64", "-n", "5000", "-d", "256", "--csv"])
                 .output()
                 .expect("the process runs");
-            let (output, errors) =
-                (String::from_utf8_lossy(&run.stdout), String::from_utf8_lossy(&run.stderr));
-            assert!(run.status.success(), "port {port}, pipeline {pipeline}: {output}{errors}");
+            let (output, errors) = (
+                String::from_utf8_lossy(&run.stdout),
+                String::from_utf8_lossy(&run.stderr),
+            );
+            assert!(
+                run.status.success(),
+                "port {port}, pipeline {pipeline}: {output}{errors}"
+            );
             for test in ["SET", "GET", "INCR"] {
-                assert!(output.contains(&format!("\"{test}\",")), "port {port}, no {test}: {output}{errors}");
+                assert!(
+                    output.contains(&format!("\"{test}\",")),
+                    "port {port}, no {test}: {output}{errors}"
+                );
             }
-            assert!(!output.contains("ERR") && !errors.contains("rror"), "{output}{errors}");
+            assert!(
+                !output.contains("ERR") && !errors.contains("rror"),
+                "{output}{errors}"
+            );
         }
     }
     nodes.interrupt();
@@ -112,5 +156,8 @@ fn redis_benchmark_on_each_node_has_no_errors() {
 fn help_shows_default_ports() {
     let help = kv().arg("--help").output().expect("kv starts");
     let help = String::from_utf8_lossy(&help.stdout).into_owned();
-    assert!(help.contains("6401 to 6403") && help.contains("[default: 6401]"), "{help}");
+    assert!(
+        help.contains("6401 to 6403") && help.contains("[default: 6401]"),
+        "{help}"
+    );
 }

@@ -140,11 +140,17 @@ const SCRIPT: &str = "
 
 #[test]
 fn transactions_and_scan_reply_as_in_redis() {
-    let Some(redis_server) = RedisServer::start() else { return };
+    let Some(redis_server) = RedisServer::start() else {
+        return;
+    };
     let cluster = Cluster::start();
     let mut redis = [(); 2].map(|()| RawConnection::connect(redis_server.port));
     let mut ours = [1, 2].map(|id| RawConnection::connect(cluster.port(id, "redis")));
-    for (number, line) in SCRIPT.lines().enumerate().filter(|(_, line)| !line.is_empty()) {
+    for (number, line) in SCRIPT
+        .lines()
+        .enumerate()
+        .filter(|(_, line)| !line.is_empty())
+    {
         let (connection_number, line) = line.split_once(' ').expect("a connection and its command");
         if connection_number == "0" {
             sleep(Duration::from_millis(line.parse().expect("milliseconds")));
@@ -152,17 +158,28 @@ fn transactions_and_scan_reply_as_in_redis() {
         }
         let connection_number = usize::from(connection_number == "2");
         let bytes = encode(&words(line));
-        let (ours, redis) = (ours[connection_number].query(&bytes), redis[connection_number].query(&bytes));
+        let (ours, redis) = (
+            ours[connection_number].query(&bytes),
+            redis[connection_number].query(&bytes),
+        );
         assert_eq!(ours, redis, "line {number}: {line}");
     }
     // In a pipeline, the commands behind WATCH must wait for it.
-    let pipelined = ["SET a 1", "WATCH a", "GET a", "MULTI", "INCR a", "PING", "EXEC", "GET a"];
-    let bytes: Vec<u8> = pipelined.iter().flat_map(|line| encode(&words(line))).collect();
+    let pipelined = [
+        "SET a 1", "WATCH a", "GET a", "MULTI", "INCR a", "PING", "EXEC", "GET a",
+    ];
+    let bytes: Vec<u8> = pipelined
+        .iter()
+        .flat_map(|line| encode(&words(line)))
+        .collect();
     assert_eq!(ours[0].exchange(&bytes), redis[0].exchange(&bytes));
     let bytes = encode(&["HELLO", "3"]);
     let _ = (ours[1].exchange(&bytes), redis[1].exchange(&bytes));
     let aborted = ["WATCH a", "SET a 2", "MULTI", "GET a", "EXEC"];
-    let bytes: Vec<u8> = aborted.iter().flat_map(|line| encode(&words(line))).collect();
+    let bytes: Vec<u8> = aborted
+        .iter()
+        .flat_map(|line| encode(&words(line)))
+        .collect();
     assert_eq!(ours[1].exchange(&bytes), redis[1].exchange(&bytes));
 }
 
@@ -174,9 +191,12 @@ fn transfer_rounds(connection: &mut Connection, id: u64) {
     let (counter, is_leaderless) = (format!("rounds-{id}"), !selected::capabilities().leader);
     let (mut acknowledged, mut unknown) = (0, 0);
     loop {
-        command(&["WATCH", "x", "y"]).exec(connection).expect("a healthy cluster");
-        let (x, y, rounds): (u64, u64, Option<u64>) =
-            command(&["MGET", "x", "y", &counter]).query(connection).expect("a healthy cluster");
+        command(&["WATCH", "x", "y"])
+            .exec(connection)
+            .expect("a healthy cluster");
+        let (x, y, rounds): (u64, u64, Option<u64>) = command(&["MGET", "x", "y", &counter])
+            .query(connection)
+            .expect("a healthy cluster");
         assert_eq!(x + y, 2000, "a read saw a partial transaction");
         let rounds = rounds.unwrap_or(0);
         assert!(
@@ -187,7 +207,11 @@ fn transfer_rounds(connection: &mut Connection, id: u64) {
             return;
         }
         let mut queue = redis::pipe();
-        queue.cmd("MULTI").set("x", x - id).set("y", y + id).incr(&counter, 1);
+        queue
+            .cmd("MULTI")
+            .set("x", x - id)
+            .set("y", y + id)
+            .incr(&counter, 1);
         queue.exec(connection).expect("the commands are queued");
         match command(&["EXEC"]).query::<Option<(String, String, u64)>>(connection) {
             Ok(done) => acknowledged += u64::from(done.is_some()),
@@ -202,15 +226,24 @@ fn transfer_rounds(connection: &mut Connection, id: u64) {
 #[test]
 fn concurrent_transactions_are_atomic_and_isolated() {
     let cluster = Cluster::start();
-    assert_eq!(cluster.query(1, &["MSET", "x", "1000", "y", "1000"]), Ok("OK".to_owned()));
+    assert_eq!(
+        cluster.query(1, &["MSET", "x", "1000", "y", "1000"]),
+        Ok("OK".to_owned())
+    );
     scope(|threads| {
         for id in MEMBERS {
             let mut connection = cluster.connect(id).expect("all members serve");
             threads.spawn(move || transfer_rounds(&mut connection, id));
         }
     });
-    let (x, y): (u64, u64) = cluster.query(2, &["MGET", "x", "y"]).expect("a healthy cluster");
-    assert_eq!((x, y), (1000 - 6 * ROUNDS, 1000 + 6 * ROUNDS), "a change was lost");
+    let (x, y): (u64, u64) = cluster
+        .query(2, &["MGET", "x", "y"])
+        .expect("a healthy cluster");
+    assert_eq!(
+        (x, y),
+        (1000 - 6 * ROUNDS, 1000 + 6 * ROUNDS),
+        "a change was lost"
+    );
 }
 
 #[test]
@@ -221,15 +254,23 @@ fn scan_across_members_returns_every_key_once() {
     for name in &names {
         fill.cmd("SET").arg(name).arg(1).ignore();
     }
-    fill.exec(&mut cluster.connect(1).expect("all members serve")).expect("a healthy cluster");
+    fill.exec(&mut cluster.connect(1).expect("all members serve"))
+        .expect("a healthy cluster");
     let (mut cursor, mut seen, mut number) = (String::from("0"), Vec::new(), 0);
     loop {
         let member = MEMBERS[number % MEMBERS.len()];
         let page = cluster.query(member, &["SCAN", &cursor, "COUNT", "37"]);
         let (next, keys): (String, Vec<String>) = page.expect("a healthy cluster");
-        assert!(keys.len() < 100, "a page of {} keys, asked for 37", keys.len());
+        assert!(
+            keys.len() < 100,
+            "a page of {} keys, asked for 37",
+            keys.len()
+        );
         // Some clients store a cursor as a floating-point number, which has 53 bits.
-        assert!(next.parse::<u64>().is_ok_and(|next| next < 1 << 53), "cursor {next}");
+        assert!(
+            next.parse::<u64>().is_ok_and(|next| next < 1 << 53),
+            "cursor {next}"
+        );
         (cursor, number) = (next, number + 1);
         seen.extend(keys);
         if cursor == "0" {

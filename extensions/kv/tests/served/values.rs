@@ -15,12 +15,33 @@ fn values_with_units_and_windows_line_endings_are_accepted() {
         "--cluster=kv\r",
     ]);
     cluster.set(1, "k", &"v".repeat(1024));
-    assert!(cluster.query::<String>(1, &["SET", "k", &"v".repeat(1025)]).is_err());
-    let servers = format!("1={} 2=:{},\r", cluster.port(1, "client"), cluster.port(2, "client"));
+    assert!(
+        cluster
+            .query::<String>(1, &["SET", "k", &"v".repeat(1025)])
+            .is_err()
+    );
+    let servers = format!(
+        "1={} 2=:{},\r",
+        cluster.port(1, "client"),
+        cluster.port(2, "client")
+    );
     let mut client = kv();
-    client.args(["client", "--endpoints", &servers, "--deadline", "1m0.5s", "INCR", "n"]);
+    client.args([
+        "client",
+        "--endpoints",
+        &servers,
+        "--deadline",
+        "1m0.5s",
+        "INCR",
+        "n",
+    ]);
     assert_eq!(
-        output_of(client.env("QUORATE_SECRET_FILE", "").env("QUORATE_TLS_CA", " ")).as_deref(),
+        output_of(
+            client
+                .env("QUORATE_SECRET_FILE", "")
+                .env("QUORATE_TLS_CA", " ")
+        )
+        .as_deref(),
         Ok("1")
     );
     let endpoint = format!("http://127.0.0.1:{}/", cluster.port(2, "redis"));
@@ -32,18 +53,29 @@ fn data_of_a_cluster_name_with_whitespace_still_opens() {
     let cluster = Cluster::unstarted(&[]);
     let member = |name: &str| {
         let mut command = cluster.command_without_members("node", 1);
-        command.args(["--id", "1", "--cluster", name, "--peer", &cluster.expand(1, "1={peer}")]);
+        command.args([
+            "--id",
+            "1",
+            "--cluster",
+            name,
+            "--peer",
+            &cluster.expand(1, "1={peer}"),
+        ]);
         command
     };
     // The quoted form creates the directory that a release creates for the plain form.
     for (name, count) in [("\"kv\\r\"", 1), ("kv\r", 2)] {
         let process = cluster.start_substitute(1, &mut member(name));
         let line = process.first_line();
-        assert!(line.starts_with("node 1 of cluster kv\\r serves"), "{line:?}");
+        assert!(
+            line.starts_with("node 1 of cluster kv\\r serves"),
+            "{line:?}"
+        );
         assert_eq!(cluster.query(1, &["INCR", "starts"]), Ok(count));
         assert!(process.end_by("-TERM"));
     }
     assert!(
-        output_of(&mut member("kv")).is_err_and(|error| error.contains("belongs to cluster kv\\r, not kv"))
+        output_of(&mut member("kv"))
+            .is_err_and(|error| error.contains("belongs to cluster kv\\r, not kv"))
     );
 }

@@ -41,8 +41,18 @@ async fn main() -> Result {
         Some(Command::Scale(options)) => scale::run(options).await,
         None => {
             split::run(split::Options::parse_from(["split", "--mib=1"])).await?;
-            split::run(split::Options::parse_from(["split", "--mib=1", "--on-disk"])).await?;
-            scale::run(scale::Options::parse_from(["scale", "--partitions=4", "--mib=2"])).await
+            split::run(split::Options::parse_from([
+                "split",
+                "--mib=1",
+                "--on-disk",
+            ]))
+            .await?;
+            scale::run(scale::Options::parse_from([
+                "scale",
+                "--partitions=4",
+                "--mib=2",
+            ]))
+            .await
         }
     }
 }

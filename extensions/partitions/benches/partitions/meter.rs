@@ -29,7 +29,10 @@ pub(crate) async fn measure<T>(name: &str, phase: impl Future<Output = Result<T>
     });
     let (start, processor_before) = (Instant::now(), processor_time());
     let output = phase.await;
-    let (elapsed, processor) = (start.elapsed(), processor_time().saturating_sub(processor_before));
+    let (elapsed, processor) = (
+        start.elapsed(),
+        processor_time().saturating_sub(processor_before),
+    );
     is_over.store(true, Ordering::Relaxed);
     let peak = sampler.join().map_err(|_| "the sampler panicked")?;
     println!(
@@ -41,13 +44,24 @@ pub(crate) async fn measure<T>(name: &str, phase: impl Future<Output = Result<T>
 
 fn heap_mib() -> usize {
     let stats = ALLOCATOR.stats();
-    stats.bytes_allocated.saturating_sub(stats.bytes_deallocated) >> 20
+    stats
+        .bytes_allocated
+        .saturating_sub(stats.bytes_deallocated)
+        >> 20
 }
 
 /// Returns the user and system time of the process on Linux, and otherwise 0.
 fn processor_time() -> Duration {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-    let ticks: u64 = fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
+    let fields = stat
+        .rsplit(')')
+        .next()
+        .unwrap_or_default()
+        .split_whitespace();
+    let ticks: u64 = fields
+        .skip(11)
+        .take(2)
+        .filter_map(|ticks| ticks.parse::<u64>().ok())
+        .sum();
     Duration::from_millis(10 * ticks)
 }

@@ -19,7 +19,9 @@ pub(crate) async fn delayed(target: SocketAddr, delay: Duration) -> io::Result<S
     let address = listener.local_addr()?;
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let Ok(server) = TcpStream::connect(target).await else { continue };
+            let Ok(server) = TcpStream::connect(target).await else {
+                continue;
+            };
             let _ = (client.set_nodelay(true), server.set_nodelay(true));
             let (client, server) = (client.into_split(), server.into_split());
             forward(client.0, server.1, delay);
@@ -35,7 +37,12 @@ fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, delay: Duration) {
     tokio::spawn(async move {
         let mut buffer = vec![0; READ_BYTES];
         while let Ok(len @ 1..) = from.read(&mut buffer).await
-            && sender.send((Instant::now() + delay, Bytes::copy_from_slice(&buffer[..len]))).is_ok()
+            && sender
+                .send((
+                    Instant::now() + delay,
+                    Bytes::copy_from_slice(&buffer[..len]),
+                ))
+                .is_ok()
         {}
     });
     tokio::spawn(async move {

@@ -37,15 +37,25 @@ pub(crate) struct Options {
 
 type Running = Vec<(Host<(), Raft>, Partitions<OnDisk<InRedb>>)>;
 
-pub(crate) async fn run(Options { partitions: count, mib, log_segments }: Options) -> Result {
+pub(crate) async fn run(
+    Options {
+        partitions: count,
+        mib,
+        log_segments,
+    }: Options,
+) -> Result {
     let (directory, batches) = (tempfile::tempdir()?, batches_per_partition(mib, count));
     let rows = batches * BATCH_ROWS;
-    let cuts: Vec<Key> = (0..count).map(|partition| key(partition * rows)).skip(1).collect();
+    let cuts: Vec<Key> = (0..count)
+        .map(|partition| key(partition * rows))
+        .skip(1)
+        .collect();
     let last_keys = || (1..=count).map(|partition| key(partition * rows - 1));
 
     let hosts = measure("create", start(directory.path(), &cuts, log_segments)).await?;
     // Each partition gets its next batch in turn, so that all partitions are active throughout.
-    let order = (0..batches).flat_map(|batch| (0..count).map(move |partition| partition * batches + batch));
+    let order =
+        (0..batches).flat_map(|batch| (0..count).map(move |partition| partition * batches + batch));
     measure("load", load(&hosts[0].1, order)).await?;
     measure("idle", idle()).await?;
     measure("stop", stop(hosts)).await?;
@@ -57,7 +67,10 @@ pub(crate) async fn run(Options { partitions: count, mib, log_segments }: Option
     measure("idle", idle()).await?;
 
     let (client, group) = (&hosts[0].1, quorate_partitions::Map::FIRST_GROUP);
-    measure("move", async { Ok(client.move_replica(group, 1, 2).await?) }).await?;
+    measure("move", async {
+        Ok(client.move_replica(group, 1, 2).await?)
+    })
+    .await?;
     measure("split", async { Ok(client.split(key(rows / 2)).await?) }).await?;
     expect_keys(&hosts, (0..rows).map(key)).await?;
     stop(hosts).await
@@ -69,15 +82,22 @@ async fn start(directory: &Path, cuts: &[Key], log_segments: u64) -> Result<Runn
     for id in 1..=2_u64 {
         let config = FileLogConfig::default().shared_segments_max(log_segments);
         let logs = SharedFileLog::open_with_config(directory.join(format!("{id}/logs")), config)?;
-        let host = Host::<()>::builder("bench", id).storage(logs).transport(network.transport(id));
+        let host = Host::<()>::builder("bench", id)
+            .storage(logs)
+            .transport(network.transport(id));
         let host = host
             .engine::<Raft>()
             .group_config(NodeConfig::default().request_deadline(ATTEMPT_DEADLINE))
             .start()?;
         let config = PartitionsConfig::default().request_deadline(DEADLINE);
-        let builder = Partitions::open_on_disk(&host, directory.join(format!("{id}/state")), InRedb::open)?;
-        let partitions =
-            builder.hosts(1..=2).copies(1).by_range(cuts.iter().cloned()).config(config).start()?;
+        let builder =
+            Partitions::open_on_disk(&host, directory.join(format!("{id}/state")), InRedb::open)?;
+        let partitions = builder
+            .hosts(1..=2)
+            .copies(1)
+            .by_range(cuts.iter().cloned())
+            .config(config)
+            .start()?;
         hosts.push((host, partitions));
     }
     hosts[0].1.ready().await?;

@@ -36,31 +36,50 @@ pub(crate) async fn run(options: Options) -> Result {
     for id in 1..=3_u64 {
         let listener = Tcp::listen("127.0.0.1:0").await?;
         let delay = Duration::from_millis(options.round_trip_ms) / 2;
-        addresses.push((id, network::delayed(listener.local_addr(), delay).await?.to_string()));
+        addresses.push((
+            id,
+            network::delayed(listener.local_addr(), delay)
+                .await?
+                .to_string(),
+        ));
         listeners.push((id, listener));
     }
-    let peers: Vec<(u64, &str)> = addresses.iter().map(|(id, address)| (*id, address.as_str())).collect();
+    let peers: Vec<(u64, &str)> = addresses
+        .iter()
+        .map(|(id, address)| (*id, address.as_str()))
+        .collect();
     let mut hosts = Vec::new();
     for (id, listener) in listeners {
         let logs = SharedFileLog::open(directory.path().join(format!("{id}/logs")))?;
-        let host =
-            Host::<()>::builder("bench", id).storage(logs).transport(listener.with_peers(id, &peers[..]));
+        let host = Host::<()>::builder("bench", id)
+            .storage(logs)
+            .transport(listener.with_peers(id, &peers[..]));
         hosts.push(host.engine::<Raft>().start()?);
     }
     if options.on_disk {
         let state = |host: &Host<(), Raft>| directory.path().join(format!("{}/state", host.id()));
-        let builders = hosts.iter().map(|host| Partitions::open_on_disk(host, state(host), InRedb::open));
+        let builders = hosts
+            .iter()
+            .map(|host| Partitions::open_on_disk(host, state(host), InRedb::open));
         split(builders.collect::<std::io::Result<_>>()?, options.mib).await?;
     } else {
-        split(hosts.iter().map(Partitions::<InMemory>::open).collect(), options.mib).await?;
+        split(
+            hosts.iter().map(Partitions::<InMemory>::open).collect(),
+            options.mib,
+        )
+        .await?;
     }
     join_all(hosts.iter().map(Host::shutdown)).await;
     Ok(())
 }
 
 async fn split<S: Store>(builders: Vec<PartitionsBuilder<S, (), Raft>>, mib: u64) -> Result {
-    let start = |builder: PartitionsBuilder<S, (), Raft>| builder.hosts(1..=3).by_range([""]).start();
-    let all = builders.into_iter().map(start).collect::<std::result::Result<Vec<_>, _>>()?;
+    let start =
+        |builder: PartitionsBuilder<S, (), Raft>| builder.hosts(1..=3).by_range([""]).start();
+    let all = builders
+        .into_iter()
+        .map(start)
+        .collect::<std::result::Result<Vec<_>, _>>()?;
     let (client, batches) = (&all[0], batches_per_partition(mib, 1));
     client.ready().await?;
     measure("load", load(client, 0..batches)).await?;
@@ -76,13 +95,20 @@ async fn split<S: Store>(builders: Vec<PartitionsBuilder<S, (), Raft>>, mib: u64
         is_over.store(true, Ordering::Relaxed);
         Ok(outcome?)
     };
-    let writers = (longest_write(client, 0, &is_over), longest_write(client, rows - 1, &is_over));
+    let writers = (
+        longest_write(client, 0, &is_over),
+        longest_write(client, rows - 1, &is_over),
+    );
     let ((), lower, upper) = measure("split", try_join3(split, writers.0, writers.1)).await?;
     println!("longest write: {upper:.2?} to the upper half, {lower:.2?} to the lower half");
     Ok(())
 }
 
-async fn longest_write<S: Store>(client: &Partitions<S>, row: u64, is_over: &AtomicBool) -> Result<Duration> {
+async fn longest_write<S: Store>(
+    client: &Partitions<S>,
+    row: u64,
+    is_over: &AtomicBool,
+) -> Result<Duration> {
     let mut longest = Duration::ZERO;
     while !is_over.load(Ordering::Relaxed) {
         let start = Instant::now();

@@ -31,7 +31,11 @@ pub(crate) enum Command {
 
 impl Command {
     fn keys(&self) -> impl Iterator<Item = &Key> {
-        let rows = if let Self::Put(rows) = self { &rows[..] } else { &[] };
+        let rows = if let Self::Put(rows) = self {
+            &rows[..]
+        } else {
+            &[]
+        };
         rows.iter().map(|(key, _)| key)
     }
 }
@@ -49,7 +53,11 @@ pub(crate) fn key(row: u64) -> Key {
 }
 
 pub(crate) fn put(rows: impl IntoIterator<Item = u64>) -> Command {
-    Command::Put(rows.into_iter().map(|row| (key(row), vec![row as u8; VALUE_BYTES].into())).collect())
+    Command::Put(
+        rows.into_iter()
+            .map(|row| (key(row), vec![row as u8; VALUE_BYTES].into()))
+            .collect(),
+    )
 }
 
 /// Returns the number of batches that each of `partitions` gets, for `mib` in total.
@@ -58,7 +66,10 @@ pub(crate) fn batches_per_partition(mib: u64, partitions: u64) -> u64 {
 }
 
 /// Writes the batches with these numbers. A batch whose outcome is unknown is written again.
-pub(crate) async fn load<S: Store>(partitions: &Partitions<S>, batches: impl Iterator<Item = u64>) -> Result {
+pub(crate) async fn load<S: Store>(
+    partitions: &Partitions<S>,
+    batches: impl Iterator<Item = u64>,
+) -> Result {
     let write = async |batch: u64| {
         let propose = || partitions.propose(put(batch * BATCH_ROWS..(batch + 1) * BATCH_ROWS));
         match propose().await {
@@ -66,7 +77,11 @@ pub(crate) async fn load<S: Store>(partitions: &Partitions<S>, batches: impl Ite
             outcome => outcome,
         }
     };
-    Ok(stream::iter(batches).map(write).buffer_unordered(BATCHES_IN_FLIGHT).try_collect().await?)
+    Ok(stream::iter(batches)
+        .map(write)
+        .buffer_unordered(BATCHES_IN_FLIGHT)
+        .try_collect()
+        .await?)
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -114,7 +129,9 @@ impl InRedb {
     pub(crate) fn open(directory: &Path) -> Result<Self> {
         let path = directory.join("store.redb");
         let is_new = !path.exists();
-        let database = Database::builder().set_cache_size(CACHE_BYTES).create(path)?;
+        let database = Database::builder()
+            .set_cache_size(CACHE_BYTES)
+            .create(path)?;
         if is_new {
             let transaction = database.begin_write()?;
             transaction.open_table(ROWS)?;
@@ -125,7 +142,12 @@ impl InRedb {
     }
 
     fn contains(&self, key: &Key) -> Result<bool> {
-        Ok(self.0.begin_read()?.open_table(ROWS)?.get(key.as_ref())?.is_some())
+        Ok(self
+            .0
+            .begin_read()?
+            .open_table(ROWS)?
+            .get(key.as_ref())?
+            .is_some())
     }
 }
 
@@ -139,9 +161,9 @@ impl DiskStateMachine for InRedb {
         let mut table = transaction.open_table(ROWS)?;
         let records = batch.apply(|_, command| {
             Ok(match command {
-                Command::Put(rows) | Command::Insert(rows) => {
-                    rows.iter().try_for_each(|(key, value)| table.insert(key.as_ref(), &**value).map(drop))
-                }
+                Command::Put(rows) | Command::Insert(rows) => rows
+                    .iter()
+                    .try_for_each(|(key, value)| table.insert(key.as_ref(), &**value).map(drop)),
                 Command::Delete(range) => table.retain_in(range.as_bounds(), |_, _| false),
             }?)
         })?;
@@ -153,7 +175,12 @@ impl DiskStateMachine for InRedb {
     }
 
     fn record(&self, key: u32) -> Result<Option<Vec<u8>>> {
-        Ok(self.0.begin_read()?.open_table(RECORDS)?.get(key)?.map(|value| value.value().to_vec()))
+        Ok(self
+            .0
+            .begin_read()?
+            .open_table(RECORDS)?
+            .get(key)?
+            .map(|value| value.value().to_vec()))
     }
 
     fn flush(&self) -> Result {
@@ -199,12 +226,18 @@ impl DiskPartition for InRedb {
         for row in table.range(range.as_bounds())? {
             let (key, value) = row?;
             if bytes >= bytes_max {
-                return Ok(Some(Page { command: Command::Insert(rows), next: Some(key.value().into()) }));
+                return Ok(Some(Page {
+                    command: Command::Insert(rows),
+                    next: Some(key.value().into()),
+                }));
             }
             bytes += key.value().len() + value.value().len();
             rows.push((key.value().into(), Bytes::copy_from_slice(value.value())));
         }
-        Ok((!rows.is_empty()).then_some(Page { command: Command::Insert(rows), next: None }))
+        Ok((!rows.is_empty()).then_some(Page {
+            command: Command::Insert(rows),
+            next: None,
+        }))
     }
 
     fn delete_range(range: KeyRange) -> Command {

@@ -53,7 +53,9 @@ impl Channel for RemoteHosts {
 impl<S: Partition> Partitions<S> {
     /// Returns an admin client that executes its requests on this host.
     pub fn admin(&self) -> PartitionsAdmin {
-        PartitionsAdmin { channel: Arc::new(self.with_type::<Erased>()) }
+        PartitionsAdmin {
+            channel: Arc::new(self.with_type::<Erased>()),
+        }
     }
 
     /// Returns this host's current replica of the map, for the status page.
@@ -73,7 +75,10 @@ pub struct PartitionsAdmin {
     channel: Arc<dyn Channel>,
 }
 
-#[allow(clippy::missing_errors_doc, reason = "the errors are those of `Partitions`")]
+#[allow(
+    clippy::missing_errors_doc,
+    reason = "the errors are those of `Partitions`"
+)]
 impl PartitionsAdmin {
     /// Creates a client for the client listeners at `addresses` (`host:port`). A single reachable host is enough. An empty `cluster` matches
     /// any cluster name.
@@ -83,7 +88,13 @@ impl PartitionsAdmin {
         credentials: impl Into<ClientCredentials>,
     ) -> Self {
         let addresses = addresses.into_iter().map(Into::into);
-        Self { channel: Arc::new(RemoteHosts::new(cluster.as_ref(), addresses, &credentials.into())) }
+        Self {
+            channel: Arc::new(RemoteHosts::new(
+                cluster.as_ref(),
+                addresses,
+                &credentials.into(),
+            )),
+        }
     }
 
     /// Returns the state of all hosts and partitions. See [`Partitions::report`].
@@ -126,7 +137,12 @@ impl PartitionsAdmin {
         from: impl Into<NodeId>,
         to: impl Into<NodeId>,
     ) -> Result<(), Error> {
-        self.call(AdminRequest::Move(Move { group: group.into(), from: from.into(), to: to.into() })).await
+        self.call(AdminRequest::Move(Move {
+            group: group.into(),
+            from: from.into(),
+            to: to.into(),
+        }))
+        .await
     }
 
     /// Transfers the leadership of a group. See [`Partitions::transfer_leader`].
@@ -135,12 +151,24 @@ impl PartitionsAdmin {
         group: impl Into<GroupId>,
         to: impl Into<NodeId>,
     ) -> Result<(), Error> {
-        self.call(AdminRequest::TransferLeader { group: group.into(), to: to.into() }).await
+        self.call(AdminRequest::TransferLeader {
+            group: group.into(),
+            to: to.into(),
+        })
+        .await
     }
 
     /// Adds a host, or stops draining a host. See [`Partitions::add_host`].
-    pub async fn add_host(&self, host: impl Into<NodeId>, address: impl Into<String>) -> Result<(), Error> {
-        self.call(AdminRequest::AddHost { host: host.into(), address: address.into() }).await
+    pub async fn add_host(
+        &self,
+        host: impl Into<NodeId>,
+        address: impl Into<String>,
+    ) -> Result<(), Error> {
+        self.call(AdminRequest::AddHost {
+            host: host.into(),
+            address: address.into(),
+        })
+        .await
     }
 
     /// Marks a host as draining. See [`Partitions::drain`].
@@ -160,8 +188,12 @@ impl PartitionsAdmin {
         new: impl Into<NodeId>,
         address: impl Into<String>,
     ) -> Result<(), Error> {
-        self.call(AdminRequest::ReplaceHost { old: old.into(), new: new.into(), address: address.into() })
-            .await
+        self.call(AdminRequest::ReplaceHost {
+            old: old.into(),
+            new: new.into(),
+            address: address.into(),
+        })
+        .await
     }
 
     /// Returns what a recovery from the loss of these hosts would do, and changes nothing. See [`Partitions::plan_recovery`].
@@ -169,7 +201,10 @@ impl PartitionsAdmin {
         &self,
         lost: impl IntoIterator<Item = impl Into<NodeId>>,
     ) -> Result<RecoveryPlan, Error> {
-        self.call(AdminRequest::PlanRecovery(lost.into_iter().map(Into::into).collect())).await
+        self.call(AdminRequest::PlanRecovery(
+            lost.into_iter().map(Into::into).collect(),
+        ))
+        .await
     }
 
     /// Executes a recovery plan. **Acknowledged writes may be lost.** See [`Partitions::unsafe_recover`].

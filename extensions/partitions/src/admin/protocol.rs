@@ -62,7 +62,11 @@ pub(crate) enum AdminRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum ImportStep {
     Begin(Span),
-    Write { image: Image, number: u64, chunk: Bytes },
+    Write {
+        image: Image,
+        number: u64,
+        chunk: Bytes,
+    },
     Load(Image),
     Open(Span),
     Abort(Span),
@@ -89,7 +93,9 @@ impl ExtensionRequest for AdminRequest {
 impl AdminRequest {
     pub(super) const fn permission(&self) -> Permission {
         match self {
-            Self::Report | Self::ReportWithImpediments | Self::CurrentMap | Self::Plan => Permission::Read,
+            Self::Report | Self::ReportWithImpediments | Self::CurrentMap | Self::Plan => {
+                Permission::Read
+            }
             _ => Permission::Administer,
         }
     }

@@ -51,7 +51,14 @@ impl RemoteHosts {
         let first = self.preferred.load(Ordering::Relaxed);
         let safety = request.retry_safety();
         let mut failures = Failures::new(safety);
-        for (position, host) in self.hosts.iter().enumerate().cycle().skip(first).take(self.hosts.len()) {
+        for (position, host) in self
+            .hosts
+            .iter()
+            .enumerate()
+            .cycle()
+            .skip(first)
+            .take(self.hosts.len())
+        {
             let response = if request.is_repeatable() {
                 self.within_timeout(host.call(request)).await
             } else {
@@ -93,22 +100,29 @@ impl RemoteHosts {
                 _ => Error::refused(cause_of(error)),
             },
             FailureKind::Unreachable => Error::unavailable(cause_of(error)),
-            FailureKind::NoResponse if safety == RetrySafety::ReadOnly => Error::unavailable(cause_of(error)),
+            FailureKind::NoResponse if safety == RetrySafety::ReadOnly => {
+                Error::unavailable(cause_of(error))
+            }
             _ => error.into(),
         }
     }
 
     /// Returns true if any host serves partitions, and false if the hosts that respond serve none. Fails if no host responds.
     pub(super) async fn serve_partitions(&self) -> Result<bool, Error> {
-        let mut responses: FuturesUnordered<_> =
-            self.hosts.iter().map(|host| self.within_timeout(host.is_served())).collect();
+        let mut responses: FuturesUnordered<_> = self
+            .hosts
+            .iter()
+            .map(|host| self.within_timeout(host.is_served()))
+            .collect();
         let mut has_any_responded = false;
         let mut failures = Failures::new(RetrySafety::ReadOnly);
         while let Some(response) = responses.next().await {
             match response {
                 Ok(true) => return Ok(true),
                 Ok(false) => has_any_responded = true,
-                Err(error) => failures.remember(FailureKind::of(&error), Error::unavailable(cause_of(error))),
+                Err(error) => {
+                    failures.remember(FailureKind::of(&error), Error::unavailable(cause_of(error)))
+                }
             }
         }
         if has_any_responded {
@@ -121,8 +135,12 @@ impl RemoteHosts {
         &self,
         call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ClientError> {
-        let timed_out = Err(ClientError::OutcomeUnknown { reason: "the host has not responded" });
-        unless(sleep(&self.clock, RESPONSE_TIMEOUT), call).await.unwrap_or(timed_out)
+        let timed_out = Err(ClientError::OutcomeUnknown {
+            reason: "the host has not responded",
+        });
+        unless(sleep(&self.clock, RESPONSE_TIMEOUT), call)
+            .await
+            .unwrap_or(timed_out)
     }
 }
 

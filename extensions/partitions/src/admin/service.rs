@@ -37,14 +37,22 @@ impl Extension for AdminService {
 }
 
 /// Executes a request, and encodes its result.
-pub(super) async fn execute(partitions: &AnyPartitions, request: AdminRequest) -> Result<Bytes, Error> {
+pub(super) async fn execute(
+    partitions: &AnyPartitions,
+    request: AdminRequest,
+) -> Result<Bytes, Error> {
     let router = partitions.router();
     match request {
         AdminRequest::Report => encode(partitions.report().await),
-        AdminRequest::ReportWithImpediments => {
-            encode(partitions.report().await.map(Report::with_impediments_apart))
+        AdminRequest::ReportWithImpediments => encode(
+            partitions
+                .report()
+                .await
+                .map(Report::with_impediments_apart),
+        ),
+        AdminRequest::CurrentMap => {
+            encode(partitions.current_map().await.map(|map| (*map).clone()))
         }
-        AdminRequest::CurrentMap => encode(partitions.current_map().await.map(|map| (*map).clone())),
         AdminRequest::Plan => encode(partitions.plan().await),
         AdminRequest::Describe => encode(Ok(Description {
             cluster: router.context.map_replica().cluster().to_string(),
@@ -57,12 +65,16 @@ pub(super) async fn execute(partitions: &AnyPartitions, request: AdminRequest) -
             encode(partitions.move_replica(group, from, to).await)
         }
         AdminRequest::Run(plan) => encode(partitions.run(&plan).await),
-        AdminRequest::TransferLeader { group, to } => encode(partitions.transfer_leader(group, to).await),
+        AdminRequest::TransferLeader { group, to } => {
+            encode(partitions.transfer_leader(group, to).await)
+        }
         AdminRequest::AddHost { host, address } => encode(partitions.add_host(host, address).await),
         AdminRequest::Drain(host) => encode(partitions.drain(host).await),
         AdminRequest::RemoveHost(host) => encode(partitions.remove_host(host).await),
         AdminRequest::BeginExport { after } => encode(export::begin(router, after.as_ref()).await),
-        AdminRequest::ReadExport { export, number } => encode(export::read(router, &export, number).await),
+        AdminRequest::ReadExport { export, number } => {
+            encode(export::read(router, &export, number).await)
+        }
         AdminRequest::EndExport(export) => {
             export::end(router, &export).await;
             encode(Ok(()))
@@ -80,9 +92,11 @@ async fn execute_import(router: &Router, id: u64, step: ImportStep) -> Result<By
     let is_open = |stage| stage == ImportStage::Opened;
     match step {
         ImportStep::Begin(span) => encode(import::begin(router, id, &span).await.map(is_open)),
-        ImportStep::Write { image, number, chunk } => {
-            encode(import::write(router, id, &image, number, chunk).await)
-        }
+        ImportStep::Write {
+            image,
+            number,
+            chunk,
+        } => encode(import::write(router, id, &image, number, chunk).await),
         ImportStep::Load(image) => encode(import::load(router, id, &image).await),
         ImportStep::Open(span) => encode(import::open(router, id, &span).await),
         ImportStep::Abort(span) => encode(import::abort(router, id, &span).await),

@@ -77,7 +77,14 @@ struct PartialImage {
 }
 
 impl Progress {
-    fn new(Header { cluster, service, taken_at_ms, timestamp }: Header) -> Self {
+    fn new(
+        Header {
+            cluster,
+            service,
+            taken_at_ms,
+            timestamp,
+        }: Header,
+    ) -> Self {
         let summary = Summary {
             cluster,
             service,
@@ -89,7 +96,11 @@ impl Progress {
             checksum: 0,
             superseded: BTreeSet::new(),
         };
-        Self { summary, records: 0, partial: None }
+        Self {
+            summary,
+            records: 0,
+            partial: None,
+        }
     }
 
     /// Accounts for the next record. Returns `None` if the record is invalid at this position.
@@ -97,8 +108,15 @@ impl Progress {
         let summary = &mut self.summary;
         match (record, summary.is_table()) {
             (Record::Image(image), false) => {
-                let new = PartialImage { record: self.records, image: image.clone(), chunks: 0, bytes: 0 };
-                summary.superseded.extend(self.partial.replace(new).map(|old| old.record));
+                let new = PartialImage {
+                    record: self.records,
+                    image: image.clone(),
+                    chunks: 0,
+                    bytes: 0,
+                };
+                summary
+                    .superseded
+                    .extend(self.partial.replace(new).map(|old| old.record));
             }
             (Record::Chunk(chunk), false) => {
                 let partial = self.partial.as_mut()?;
@@ -108,13 +126,18 @@ impl Progress {
             (Record::Span(span), true) => push_span(&mut summary.spans, span.clone())?,
             (Record::Rows(rows), true) => {
                 *summary.keys.as_mut()? += rows.len() as u64;
-                summary.data_bytes +=
-                    rows.iter().map(|(key, value)| (key.0.len() + value.len()) as u64).sum::<u64>();
+                summary.data_bytes += rows
+                    .iter()
+                    .map(|(key, value)| (key.0.len() + value.len()) as u64)
+                    .sum::<u64>();
             }
             (Record::End, _) if self.partial.is_none() && covers_all_keys(&summary.spans) => {}
             _ => return None,
         }
-        if let Some(complete) = self.partial.take_if(|partial| partial.chunks == partial.image.chunks) {
+        if let Some(complete) = self
+            .partial
+            .take_if(|partial| partial.chunks == partial.image.chunks)
+        {
             (complete.bytes == complete.image.bytes).then_some(())?;
             summary.data_bytes += complete.bytes;
             push_span(&mut summary.spans, complete.image.span)?;
@@ -127,13 +150,18 @@ impl Progress {
 /// Appends `span`. Returns `None` unless it starts exactly where the last span ends, so that no key is missed or doubled.
 fn push_span(spans: &mut Vec<Span>, span: Span) -> Option<()> {
     let follows = match (spans.last(), &span) {
-        (_, Span::Range(range)) if range.is_empty() || range.start.0.len() > Map::CUT_BYTES_MAX => false,
+        (_, Span::Range(range)) if range.is_empty() || range.start.0.len() > Map::CUT_BYTES_MAX => {
+            false
+        }
         (None, Span::Range(range)) => range.start.0.is_empty(),
         (None, Span::Slot { index, .. }) => *index == 0,
         (Some(Span::Range(last)), Span::Range(range)) => last.end.as_ref() == Some(&range.start),
-        (Some(Span::Slot { count: expected, .. }), Span::Slot { index, count }) => {
-            count == expected && *index as usize == spans.len()
-        }
+        (
+            Some(Span::Slot {
+                count: expected, ..
+            }),
+            Span::Slot { index, count },
+        ) => count == expected && *index as usize == spans.len(),
         _ => false,
     };
     (follows && spans.len() < Map::PARTITIONS_MAX).then(|| spans.push(span))
@@ -162,8 +190,14 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     /// [`Error::Write`] if `to` fails.
     pub async fn begin(to: W, header: Header) -> Result<Self, Error> {
         let encoded = encode(&header)?;
-        let mut writer = Self { to, crc: 0, progress: Progress::new(header) };
-        writer.section(&[&MAGIC[..], &VERSION.to_le_bytes(), &length_of(&encoded)].concat()).await?;
+        let mut writer = Self {
+            to,
+            crc: 0,
+            progress: Progress::new(header),
+        };
+        writer
+            .section(&[&MAGIC[..], &VERSION.to_le_bytes(), &length_of(&encoded)].concat())
+            .await?;
         writer.section(&encoded).await?;
         Ok(writer)
     }
@@ -173,8 +207,11 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     /// # Errors
     /// [`Error::Write`] if the output fails; [`Error::Failed`] if the record is invalid at this position.
     pub async fn append(&mut self, record: &Record) -> Result<(), Error> {
-        let gap =
-            || Error::failed("the partitions have returned overlapping or incomplete keys; back up again");
+        let gap = || {
+            Error::failed(
+                "the partitions have returned overlapping or incomplete keys; back up again",
+            )
+        };
         self.progress.advance(record).ok_or_else(gap)?;
         let encoded = encode(record)?;
         self.section(&length_of(&encoded)).await?;
@@ -188,19 +225,31 @@ impl<W: AsyncWrite + Unpin> Writer<W> {
     pub async fn finish(mut self) -> Result<Summary, Error> {
         self.append(&Record::End).await?;
         self.to.flush().await.map_err(Error::write)?;
-        Ok(Summary { checksum: self.crc, ..self.progress.summary })
+        Ok(Summary {
+            checksum: self.crc,
+            ..self.progress.summary
+        })
     }
 
     async fn section(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.crc = crc32c::crc32c_append(self.crc, bytes);
         self.to.write_all(bytes).await.map_err(Error::write)?;
-        self.to.write_all(&self.crc.to_le_bytes()).await.map_err(Error::write)
+        self.to
+            .write_all(&self.crc.to_le_bytes())
+            .await
+            .map_err(Error::write)
     }
 }
 
 fn encode(value: &impl Serialize) -> Result<Vec<u8>, Error> {
-    let encoded = postcard::to_stdvec(value).ok().filter(|encoded| encoded.len() <= RECORD_BYTES_MAX);
-    encoded.ok_or_else(|| Error::failed(format!("a record of the backup exceeds {RECORD_BYTES_MAX} bytes")))
+    let encoded = postcard::to_stdvec(value)
+        .ok()
+        .filter(|encoded| encoded.len() <= RECORD_BYTES_MAX);
+    encoded.ok_or_else(|| {
+        Error::failed(format!(
+            "a record of the backup exceeds {RECORD_BYTES_MAX} bytes"
+        ))
+    })
 }
 
 const fn length_of(encoded: &[u8]) -> [u8; 4] {
@@ -222,7 +271,10 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     pub async fn open(from: R) -> Result<Self, BackupError> {
         let (mut from, len) = CheckedReader::open(from, MAGIC, VERSION).await?;
         let header = decode_section(&mut from, len).await?;
-        Ok(Self { from, progress: Progress::new(header) })
+        Ok(Self {
+            from,
+            progress: Progress::new(header),
+        })
     }
 
     /// Returns the next record with its number, or `None` for the last record.
@@ -233,13 +285,19 @@ impl<R: AsyncRead + Unpin> Reader<R> {
         let (start, number) = (self.from.offset(), self.progress.records);
         let len = bytes::Buf::get_u32_le(&mut self.from.section(size_of::<u32>()).await?);
         let record = decode_section(&mut self.from, len as usize).await?;
-        self.progress.advance(&record).ok_or(BackupError::Damaged { from: start, to: self.from.offset() })?;
+        self.progress.advance(&record).ok_or(BackupError::Damaged {
+            from: start,
+            to: self.from.offset(),
+        })?;
         Ok((record != Record::End).then_some((number, record)))
     }
 
     /// Checks that the input ends after the last record, and returns the summary.
     pub(super) async fn end(mut self) -> Result<Summary, BackupError> {
-        Ok(Summary { checksum: self.from.end().await?, ..self.progress.summary })
+        Ok(Summary {
+            checksum: self.from.end().await?,
+            ..self.progress.summary
+        })
     }
 }
 
@@ -249,10 +307,16 @@ async fn decode_section<T: DeserializeOwned>(
 ) -> Result<T, BackupError> {
     let start = from.offset();
     if len > RECORD_BYTES_MAX {
-        return Err(BackupError::Damaged { from: start, to: start });
+        return Err(BackupError::Damaged {
+            from: start,
+            to: start,
+        });
     }
     match postcard::take_from_bytes(&from.section(len).await?) {
         Ok((value, [])) => Ok(value),
-        _ => Err(BackupError::Damaged { from: start, to: from.offset() }),
+        _ => Err(BackupError::Damaged {
+            from: start,
+            to: from.offset(),
+        }),
     }
 }

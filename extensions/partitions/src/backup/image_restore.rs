@@ -53,10 +53,15 @@ pub(super) struct ImageRestore<'a> {
 }
 
 impl<'a> ImageRestore<'a> {
-    pub(super) async fn new(admin: &'a PartitionsAdmin, summary: &'a Summary) -> Result<Self, Error> {
+    pub(super) async fn new(
+        admin: &'a PartitionsAdmin,
+        summary: &'a Summary,
+    ) -> Result<Self, Error> {
         admin.check_may_restore(summary).await?;
         if summary.is_table() {
-            return Err(Error::failed("the backup holds a table; use `Table::restore`"));
+            return Err(Error::failed(
+                "the backup holds a table; use `Table::restore`",
+            ));
         }
         Ok(Self { admin, summary })
     }
@@ -68,12 +73,18 @@ impl<'a> ImageRestore<'a> {
     /// Drops the restored data, and lets the partitions serve again.
     async fn unfence(&self) -> Result<(), StepError> {
         let spans = self.admin.spans().await?;
-        if self.fence_first(&spans, ImportStep::Abort).await.map_err(StepError::Interrupted)? {
+        if self
+            .fence_first(&spans, ImportStep::Abort)
+            .await
+            .map_err(StepError::Interrupted)?
+        {
             return Err(StepError::Refused(Explanation::new(
                 "all data of this backup is restored, and clients may have used it; repeat the restore to open any remaining partitions",
             )));
         }
-        self.fence_all(ImportStep::Abort).await.map_err(StepError::Interrupted)
+        self.fence_all(ImportStep::Abort)
+            .await
+            .map_err(StepError::Interrupted)
     }
 
     /// Lets the partitions serve again after a step of the preparation has been refused.
@@ -87,17 +98,26 @@ impl<'a> ImageRestore<'a> {
     }
 
     async fn fence_first(&self, spans: &[Span], step: FenceStep) -> Result<bool, crate::Error> {
-        let first =
-            spans.first().ok_or_else(|| crate::Error::unavailable("the map has no partitions yet"))?;
+        let first = spans
+            .first()
+            .ok_or_else(|| crate::Error::unavailable("the map has no partitions yet"))?;
         self.send(step(first.clone())).await
     }
 
     async fn fence_all(&self, step: FenceStep) -> Result<(), crate::Error> {
-        for_each(self.admin.spans().await?, |span| self.send::<bool>(step(span))).await
+        for_each(self.admin.spans().await?, |span| {
+            self.send::<bool>(step(span))
+        })
+        .await
     }
 
     async fn send<T: Payload>(&self, step: ImportStep) -> Result<T, crate::Error> {
-        self.admin.call(AdminRequest::Import { id: self.summary.id(), step }).await
+        self.admin
+            .call(AdminRequest::Import {
+                id: self.summary.id(),
+                step,
+            })
+            .await
     }
 }
 
@@ -107,8 +127,14 @@ impl RestoreTarget for ImageRestore<'_> {
 
     async fn stop(&self) -> Result<Restored, Error> {
         let spans = self.admin.spans().await?;
-        if self.fence_first(&spans, ImportStep::Begin).await.map_err(refusal)? {
-            self.fence_all(ImportStep::Open).await.map_err(Error::after_failed_step)?;
+        if self
+            .fence_first(&spans, ImportStep::Begin)
+            .await
+            .map_err(refusal)?
+        {
+            self.fence_all(ImportStep::Open)
+                .await
+                .map_err(Error::after_failed_step)?;
             return Ok(Restored::Earlier);
         }
         let fenced = self.fence_all(ImportStep::Begin).await.map_err(refusal);
@@ -128,25 +154,44 @@ impl RestoreTarget for ImageRestore<'_> {
             let (lower_cuts, highest_cut) = cuts.split_at(cuts.len().saturating_sub(1));
             admin.split_at(highest_cut).await?;
             if let Some(last) = self.summary.spans.last() {
-                self.send::<bool>(ImportStep::Begin(last.clone())).await.map_err(refusal)?;
+                self.send::<bool>(ImportStep::Begin(last.clone()))
+                    .await
+                    .map_err(refusal)?;
             }
             admin.split_at(lower_cuts).await?;
             self.fence_all(ImportStep::Begin).await.map_err(refusal)
         };
-        let Err(error) = unfenced.await else { return Ok(()) };
+        let Err(error) = unfenced.await else {
+            return Ok(());
+        };
         Err(self.undo(error).await)
     }
 
-    async fn load(&self, mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>) -> Result<(), Error> {
+    async fn load(
+        &self,
+        mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>,
+    ) -> Result<(), Error> {
         let unexpected = || Error::failed("the backup has a record that is no part of an image");
         while let Some(record) = records.next().await? {
-            let Record::Image(image) = record else { return Err(unexpected()) };
+            let Record::Image(image) = record else {
+                return Err(unexpected());
+            };
             for number in 0..image.chunks {
-                let Some(Record::Chunk(chunk)) = records.next().await? else { return Err(unexpected()) };
-                let write = ImportStep::Write { image: image.clone(), number, chunk };
-                self.send::<()>(write).await.map_err(Error::after_failed_step)?;
+                let Some(Record::Chunk(chunk)) = records.next().await? else {
+                    return Err(unexpected());
+                };
+                let write = ImportStep::Write {
+                    image: image.clone(),
+                    number,
+                    chunk,
+                };
+                self.send::<()>(write)
+                    .await
+                    .map_err(Error::after_failed_step)?;
             }
-            self.send::<()>(ImportStep::Load(image.clone())).await.map_err(Error::after_failed_step)?;
+            self.send::<()>(ImportStep::Load(image.clone()))
+                .await
+                .map_err(Error::after_failed_step)?;
             if mutated("restore/opened-before-all-are-loaded") {
                 self.send::<bool>(ImportStep::Open(image.span)).await?;
             }
@@ -155,11 +200,15 @@ impl RestoreTarget for ImageRestore<'_> {
     }
 
     async fn serve(&self, (): ()) -> Result<(), Error> {
-        let opened = self.fence_first(&self.summary.spans, ImportStep::Open).await;
+        let opened = self
+            .fence_first(&self.summary.spans, ImportStep::Open)
+            .await;
         if !opened.map_err(Error::after_failed_step)? {
             return Err(Error::failed("another caller has aborted the restore"));
         }
-        self.fence_all(ImportStep::Open).await.map_err(Error::after_failed_step)
+        self.fence_all(ImportStep::Open)
+            .await
+            .map_err(Error::after_failed_step)
     }
 }
 
@@ -177,21 +226,31 @@ fn refusal(error: crate::Error) -> StepError {
 fn check_layout(backup: &[Span], cluster: &[Span]) -> Result<(), StepError> {
     let problem = match (backup.first(), cluster.first()) {
         (Some(Span::Slot { count, .. }), _) if backup != cluster => {
-            format!("the backup has {count} hash partitions; start the new cluster with `by_hash({count})`")
+            format!(
+                "the backup has {count} hash partitions; start the new cluster with `by_hash({count})`"
+            )
         }
         (Some(Span::Range(_)), Some(Span::Slot { .. })) => {
             "the backup has ranges; start the new cluster with `by_range`".to_owned()
         }
         _ => {
             let start = |span: &Span| span.range().map(|range| range.start.clone());
-            let lacks = |cut: &_| backup.binary_search_by_key(&Some(Clone::clone(cut)), start).is_err();
-            let Some(cut) = cluster.iter().filter_map(start).find(lacks) else { return Ok(()) };
+            let lacks = |cut: &_| {
+                backup
+                    .binary_search_by_key(&Some(Clone::clone(cut)), start)
+                    .is_err()
+            };
+            let Some(cut) = cluster.iter().filter_map(start).find(lacks) else {
+                return Ok(());
+            };
             format!(
                 "the cluster has a boundary at {cut}, which the backup lacks; start the new cluster without that boundary"
             )
         }
     };
-    Err(StepError::Refused(Explanation::new(problem).with_outcome(NOTHING_RESTORED)))
+    Err(StepError::Refused(
+        Explanation::new(problem).with_outcome(NOTHING_RESTORED),
+    ))
 }
 
 #[cfg(test)]

@@ -27,7 +27,10 @@ impl<S: Partition> Partitions<S> {
     ///
     /// # Errors
     /// As for [`Summary::verify`] and [`PartitionsAdmin::restore`].
-    pub async fn restore(&self, mut backup: impl AsyncRead + AsyncSeek + Unpin) -> Result<Summary, Error> {
+    pub async fn restore(
+        &self,
+        mut backup: impl AsyncRead + AsyncSeek + Unpin,
+    ) -> Result<Summary, Error> {
         let summary = Summary::verify(&mut backup).await?;
         self.admin().restore(&summary, backup).await?;
         Ok(summary)
@@ -51,12 +54,17 @@ impl PartitionsAdmin {
             ));
         }
         let (mut writer, mut last, mut exports) = (Writer::begin(to, header).await?, None, 0);
-        while let Some(export) =
-            self.call::<Option<Export>>(AdminRequest::BeginExport { after: last.clone() }).await?
+        while let Some(export) = self
+            .call::<Option<Export>>(AdminRequest::BeginExport {
+                after: last.clone(),
+            })
+            .await?
         {
             let copied = self.copy(&export, &mut writer).await;
             // The host also frees an export that nobody reads.
-            let _ = self.call::<()>(AdminRequest::EndExport(export.clone())).await;
+            let _ = self
+                .call::<()>(AdminRequest::EndExport(export.clone()))
+                .await;
             exports += 1;
             match copied? {
                 Ok(()) => (last, exports) = (Some(export.image.span), 0),
@@ -93,7 +101,8 @@ impl PartitionsAdmin {
         summary: &Summary,
         backup: impl AsyncRead + AsyncSeek + Unpin,
     ) -> Result<Restored, Error> {
-        self.restore_onto(&ImageRestore::new(self, summary).await?, summary, backup).await
+        self.restore_onto(&ImageRestore::new(self, summary).await?, summary, backup)
+            .await
     }
 
     /// Drops the data of an incomplete restore of this backup, so that the partitions are empty and serve.
@@ -111,8 +120,12 @@ impl PartitionsAdmin {
     #[doc(hidden)]
     pub async fn begin_backup(&self) -> Result<(Header, bool), Error> {
         let it = self.describe().await?;
-        let header =
-            Header { cluster: it.cluster, service: it.service, taken_at_ms: it.now_ms, timestamp: None };
+        let header = Header {
+            cluster: it.cluster,
+            service: it.service,
+            taken_at_ms: it.now_ms,
+            timestamp: None,
+        };
         Ok((header, it.is_table))
     }
 
@@ -124,7 +137,13 @@ impl PartitionsAdmin {
     ) -> Result<Result<(), crate::Error>, Error> {
         writer.append(&Record::Image(export.image.clone())).await?;
         for number in 0..export.image.chunks {
-            match self.call(AdminRequest::ReadExport { export: export.clone(), number }).await {
+            match self
+                .call(AdminRequest::ReadExport {
+                    export: export.clone(),
+                    number,
+                })
+                .await
+            {
                 Ok(chunk) => writer.append(&Record::Chunk(chunk)).await?,
                 Err(error) => return Ok(Err(error)),
             }

@@ -79,14 +79,26 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, service, checksum, .. } = self;
-        writeln!(f, "backup of cluster {cluster}, taken at {}", Utc(self.taken_at))?;
+        let Self {
+            cluster,
+            service,
+            checksum,
+            ..
+        } = self;
+        writeln!(
+            f,
+            "backup of cluster {cluster}, taken at {}",
+            Utc(self.taken_at)
+        )?;
         match self.keys {
             Some(keys) => writeln!(f, "a table, consistent at one timestamp; keys: {keys}")?,
             None => writeln!(f, "partitions of {service}, each consistent separately")?,
         }
         let (partitions, data) = (self.spans.len(), byte_size(self.data_bytes));
-        write!(f, "partitions: {partitions}; data: {data}; checksum: {checksum:08x}")
+        write!(
+            f,
+            "partitions: {partitions}; data: {data}; checksum: {checksum:08x}"
+        )
     }
 }
 
@@ -116,7 +128,9 @@ impl Explain for Error {
     fn explain(&self) -> Explanation {
         match self {
             Self::File(error) => error.explain(),
-            Self::Write(error) => Explanation::new(format!("the backup cannot be written: {error}")),
+            Self::Write(error) => {
+                Explanation::new(format!("the backup cannot be written: {error}"))
+            }
             Self::Failed { reason } => Explanation::new(reason),
             Self::Incomplete { reason } => Explanation::new(format!(
                 "the restore is incomplete: {reason}. Partitions serve nothing until the restore is repeated \
@@ -135,7 +149,9 @@ impl Error {
     /// Creates an [`Error::Failed`].
     #[doc(hidden)]
     pub fn failed(reason: impl fmt::Display) -> Self {
-        Self::Failed { reason: reason.to_string() }
+        Self::Failed {
+            reason: reason.to_string(),
+        }
     }
 
     fn write(error: io::Error) -> Self {
@@ -145,7 +161,9 @@ impl Error {
     /// Creates an [`Error::Incomplete`].
     #[doc(hidden)]
     pub fn incomplete(cause: impl fmt::Display) -> Self {
-        Self::Incomplete { reason: cause.to_string() }
+        Self::Incomplete {
+            reason: cause.to_string(),
+        }
     }
 
     /// Creates the [`Error::Incomplete`] for a step of a restore that has failed with `error`. Only

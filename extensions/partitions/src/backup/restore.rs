@@ -35,8 +35,14 @@ pub enum Restored {
 }
 
 /// The steps of a restore that differ between plain partitions and tables.
-#[allow(async_fn_in_trait, reason = "the only caller is generic, so it sees whether the futures are `Send`")]
-#[allow(clippy::missing_errors_doc, reason = "each error is the error of the restore")]
+#[allow(
+    async_fn_in_trait,
+    reason = "the only caller is generic, so it sees whether the futures are `Send`"
+)]
+#[allow(
+    clippy::missing_errors_doc,
+    reason = "each error is the error of the restore"
+)]
 pub trait RestoreTarget {
     /// What [`serve`](Self::serve) compares with the partitions.
     type Loaded;
@@ -71,9 +77,16 @@ pub struct Records<'a, R> {
 impl<'a, R: AsyncRead + AsyncSeek + Unpin> Records<'a, R> {
     /// Starts to read `backup` from its beginning. `summary` is the result of its verification.
     async fn open(summary: &'a Summary, mut backup: R) -> Result<Self, Error> {
-        let unreadable = |error| BackupError::Io { bytes: 0, source: Arc::new(error) };
+        let unreadable = |error| BackupError::Io {
+            bytes: 0,
+            source: Arc::new(error),
+        };
         backup.seek(SeekFrom::Start(0)).await.map_err(unreadable)?;
-        Ok(Self { reader: Some(Reader::open(backup).await?), summary, is_superseded: false })
+        Ok(Self {
+            reader: Some(Reader::open(backup).await?),
+            summary,
+            is_superseded: false,
+        })
     }
 
     /// Returns the next record. Returns `None` only if all records were those of the verified backup.
@@ -94,7 +107,9 @@ impl<'a, R: AsyncRead + AsyncSeek + Unpin> Records<'a, R> {
         if let Some(reader) = self.reader.take()
             && reader.end().await? != *self.summary
         {
-            return Err(Error::failed("the backup has changed since it was verified"));
+            return Err(Error::failed(
+                "the backup has changed since it was verified",
+            ));
         }
         Ok(None)
     }
@@ -107,7 +122,13 @@ impl PartitionsAdmin {
     /// [`Error::Failed`] with the remedy.
     #[doc(hidden)]
     pub async fn check_may_restore(&self, backup: &Summary) -> Result<(), Error> {
-        let kind = |is_table| if is_table { "a table" } else { "plain partitions" };
+        let kind = |is_table| {
+            if is_table {
+                "a table"
+            } else {
+                "plain partitions"
+            }
+        };
         let is_table = self.is_table().await?;
         if is_table == backup.is_table() {
             return Ok(());
@@ -135,7 +156,10 @@ impl PartitionsAdmin {
         if target.stop().await? == Restored::Earlier {
             return Ok(Restored::Earlier);
         }
-        let cuts = missing_cuts(&summary.spans, &self.spans().await.map_err(Error::after_failed_step)?);
+        let cuts = missing_cuts(
+            &summary.spans,
+            &self.spans().await.map_err(Error::after_failed_step)?,
+        );
         if !cuts.is_empty() {
             target.split(self, &cuts).await?;
         }
@@ -148,7 +172,11 @@ impl PartitionsAdmin {
     /// A split stays on the hosts of its range, and these may not have room for the whole backup.
     async fn spread(&self) -> Result<(), crate::Error> {
         let plan = self.plan().await?;
-        if plan.moves().is_empty() { Ok(()) } else { self.run(&plan).await }
+        if plan.moves().is_empty() {
+            Ok(())
+        } else {
+            self.run(&plan).await
+        }
     }
 
     pub(super) async fn split_at(&self, cuts: &[Key]) -> Result<(), crate::Error> {
@@ -159,7 +187,10 @@ impl PartitionsAdmin {
             if parts.is_empty() {
                 return Ok(());
             }
-            let middles = parts.iter().map(|part| part[part.len() / 2].clone()).collect();
+            let middles = parts
+                .iter()
+                .map(|part| part[part.len() / 2].clone())
+                .collect();
             for_each(middles, |at| self.split(at)).await?;
             parts = parts
                 .iter()
@@ -170,24 +201,45 @@ impl PartitionsAdmin {
 
     /// Returns the spans of the current map.
     pub(super) async fn spans(&self) -> Result<Vec<Span>, crate::Error> {
-        Ok(self.current_map().await?.partitions().iter().map(|partition| partition.span.clone()).collect())
+        Ok(self
+            .current_map()
+            .await?
+            .partitions()
+            .iter()
+            .map(|partition| partition.span.clone())
+            .collect())
     }
 }
 
 /// Runs `work` for all items, and returns the first error. Every call completes, so that no call takes effect after the caller's cleanup.
-pub(super) async fn for_each<T, U, F>(items: Vec<T>, work: impl Fn(T) -> F) -> Result<(), crate::Error>
+pub(super) async fn for_each<T, U, F>(
+    items: Vec<T>,
+    work: impl Fn(T) -> F,
+) -> Result<(), crate::Error>
 where
     F: Future<Output = Result<U, crate::Error>>,
 {
-    let results: Vec<_> = stream::iter(items).map(work).buffered(CONCURRENCY_MAX).collect().await;
+    let results: Vec<_> = stream::iter(items)
+        .map(work)
+        .buffered(CONCURRENCY_MAX)
+        .collect()
+        .await;
     results.into_iter().try_for_each(|result| result.map(drop))
 }
 
 /// Returns the boundaries that the backup has and the cluster lacks, in ascending order. Hash partitions have no boundaries.
 fn missing_cuts(backup: &[Span], cluster: &[Span]) -> Vec<Key> {
     let starts = |spans: &[Span]| -> BTreeSet<Key> {
-        spans.iter().filter_map(Span::range).map(|range| range.start.clone()).collect()
+        spans
+            .iter()
+            .filter_map(Span::range)
+            .map(|range| range.start.clone())
+            .collect()
     };
     let existing = starts(cluster);
-    if existing.is_empty() { Vec::new() } else { starts(backup).difference(&existing).cloned().collect() }
+    if existing.is_empty() {
+        Vec::new()
+    } else {
+        starts(backup).difference(&existing).cloned().collect()
+    }
 }

@@ -26,15 +26,32 @@ fn header(timestamp: Option<u64>) -> Header {
 }
 
 fn range(start: &str, end: Option<&str>) -> Span {
-    Span::Range(KeyRange { start: start.into(), end: end.map(Key::from) })
+    Span::Range(KeyRange {
+        start: start.into(),
+        end: end.map(Key::from),
+    })
 }
 
 fn image(span: Span, chunks: &[&[u8]]) -> Vec<Record> {
-    let (bytes, checksum) = (chunks.concat().len() as u64, crc32c::crc32c(&chunks.concat()));
-    let image = Image { span, version: 1, is_on_disk: false, chunks: chunks.len() as u64, bytes, checksum };
+    let (bytes, checksum) = (
+        chunks.concat().len() as u64,
+        crc32c::crc32c(&chunks.concat()),
+    );
+    let image = Image {
+        span,
+        version: 1,
+        is_on_disk: false,
+        chunks: chunks.len() as u64,
+        bytes,
+        checksum,
+    };
     [Record::Image(image)]
         .into_iter()
-        .chain(chunks.iter().map(|chunk| Record::Chunk(chunk.to_vec().into())))
+        .chain(
+            chunks
+                .iter()
+                .map(|chunk| Record::Chunk(chunk.to_vec().into())),
+        )
         .collect()
 }
 
@@ -62,11 +79,14 @@ fn read(bytes: &[u8]) -> Result<(Vec<Record>, Summary), BackupError> {
 
 /// Encodes sections with correct checksums, without the writer's validation.
 fn forge(version: u32, header: &Header, records: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
-    let (header, length) =
-        (postcard::to_stdvec(header).unwrap(), |of: &[u8]| (of.len() as u32).to_le_bytes().to_vec());
+    let (header, length) = (postcard::to_stdvec(header).unwrap(), |of: &[u8]| {
+        (of.len() as u32).to_le_bytes().to_vec()
+    });
     let preamble = [&b"QRMPART\n"[..], &version.to_le_bytes(), &length(&header)].concat();
     let (mut bytes, mut crc) = (Vec::new(), 0);
-    for section in [preamble, header].into_iter().chain(records.into_iter().flat_map(|it| [length(&it), it]))
+    for section in [preamble, header]
+        .into_iter()
+        .chain(records.into_iter().flat_map(|it| [length(&it), it]))
     {
         crc = crc32c::crc32c_append(crc, &section);
         bytes.extend(section.into_iter().chain(crc.to_le_bytes()));
@@ -76,21 +96,30 @@ fn forge(version: u32, header: &Header, records: impl IntoIterator<Item = Vec<u8
 
 fn plain_records() -> Vec<Record> {
     let superseded = image(range("", None), &[b"old", b"state"])[..2].to_vec();
-    [superseded, image(range("", Some("g")), &[b"ab", b"c"]), image(range("g", None), &[b"d"])].concat()
+    [
+        superseded,
+        image(range("", Some("g")), &[b"ab", b"c"]),
+        image(range("g", None), &[b"d"]),
+    ]
+    .concat()
 }
 
 fn table_records() -> Vec<Record> {
     let slots = (0..2).map(|index| Record::Span(Span::Slot { index, count: 2 }));
     slots
-        .chain([Record::Rows(vec![("a".into(), Bytes::from_static(&[7])), ("bc".into(), Bytes::new())])])
+        .chain([Record::Rows(vec![
+            ("a".into(), Bytes::from_static(&[7])),
+            ("bc".into(), Bytes::new()),
+        ])])
         .collect()
 }
 
 #[test]
 fn format_matches_golden_bytes() {
-    for (timestamp, records, golden) in
-        [(None, plain_records(), PLAIN_GOLDEN), (Some(1 << 56), table_records(), TABLE_GOLDEN)]
-    {
+    for (timestamp, records, golden) in [
+        (None, plain_records(), PLAIN_GOLDEN),
+        (Some(1 << 56), table_records(), TABLE_GOLDEN),
+    ] {
         let (bytes, _) = write(header(timestamp), &records).unwrap();
         assert_eq!(bytes, golden);
         assert_eq!(read(golden).unwrap().0, records);
@@ -107,8 +136,12 @@ fn summary_omits_superseded_image() {
 #[test]
 fn missed_or_doubled_keys_are_refused_by_writer_and_reader() {
     let slot = |index, count| Span::Slot { index, count };
-    let images =
-        |spans: &[Span]| spans.iter().flat_map(|span| image(span.clone(), &[b"x"])).collect::<Vec<_>>();
+    let images = |spans: &[Span]| {
+        spans
+            .iter()
+            .flat_map(|span| image(span.clone(), &[b"x"]))
+            .collect::<Vec<_>>()
+    };
     for records in [
         images(&[]),
         images(&[range("a", None)]),
@@ -118,13 +151,23 @@ fn missed_or_doubled_keys_are_refused_by_writer_and_reader() {
         images(&[slot(0, 3), slot(2, 3)]),
         images(&[slot(0, 3), slot(1, 2)]),
         image(range("", None), &[b"a", b"b"])[..2].to_vec(),
-        [images(&[range("", None)]), vec![Record::Chunk(Bytes::new())]].concat(),
+        [
+            images(&[range("", None)]),
+            vec![Record::Chunk(Bytes::new())],
+        ]
+        .concat(),
         table_records(),
     ] {
         assert!(write(header(None), &records).is_err(), "{records:?}");
-        let encoded = records.iter().chain([&Record::End]).map(|record| postcard::to_stdvec(record).unwrap());
+        let encoded = records
+            .iter()
+            .chain([&Record::End])
+            .map(|record| postcard::to_stdvec(record).unwrap());
         assert!(
-            matches!(read(&forge(1, &header(None), encoded)), Err(BackupError::Damaged { .. })),
+            matches!(
+                read(&forge(1, &header(None), encoded)),
+                Err(BackupError::Damaged { .. })
+            ),
             "{records:?}"
         );
     }
@@ -134,7 +177,10 @@ fn missed_or_doubled_keys_are_refused_by_writer_and_reader() {
 fn newer_version_and_other_file_name_their_cause() {
     assert!(matches!(
         read(&forge(2, &header(None), [])),
-        Err(BackupError::Version { found: 2, supported: 1 })
+        Err(BackupError::Version {
+            found: 2,
+            supported: 1
+        })
     ));
     assert!(matches!(read(b"QRMBACK\n"), Err(BackupError::NotABackup)));
 }
@@ -142,11 +188,24 @@ fn newer_version_and_other_file_name_their_cause() {
 /// Returns the header and the records of a valid backup.
 fn any_backup() -> impl Strategy<Value = (Header, Vec<Record>)> {
     let bytes = || vec(any::<u8>(), 1..6);
-    (any::<Option<u64>>(), btree_set(bytes(), 0..4), vec(bytes(), 0..4)).prop_map(
-        |(timestamp, cuts, values)| {
-            let starts = [Vec::new()].into_iter().chain(cuts.iter().cloned()).map(Key::from);
-            let ends = cuts.iter().cloned().map(|cut| Some(Key::from(cut))).chain([None]);
-            let spans = starts.zip(ends).map(|(start, end)| Span::Range(KeyRange { start, end }));
+    (
+        any::<Option<u64>>(),
+        btree_set(bytes(), 0..4),
+        vec(bytes(), 0..4),
+    )
+        .prop_map(|(timestamp, cuts, values)| {
+            let starts = [Vec::new()]
+                .into_iter()
+                .chain(cuts.iter().cloned())
+                .map(Key::from);
+            let ends = cuts
+                .iter()
+                .cloned()
+                .map(|cut| Some(Key::from(cut)))
+                .chain([None]);
+            let spans = starts
+                .zip(ends)
+                .map(|(start, end)| Span::Range(KeyRange { start, end }));
             let records = if timestamp.is_some() {
                 let rows = values
                     .iter()
@@ -154,12 +213,13 @@ fn any_backup() -> impl Strategy<Value = (Header, Vec<Record>)> {
                 spans.map(Record::Span).chain(rows).collect()
             } else {
                 spans
-                    .flat_map(|span| image(span, &values.iter().map(Vec::as_slice).collect::<Vec<_>>()))
+                    .flat_map(|span| {
+                        image(span, &values.iter().map(Vec::as_slice).collect::<Vec<_>>())
+                    })
                     .collect()
             };
             (header(timestamp), records)
-        },
-    )
+        })
 }
 
 proptest! {

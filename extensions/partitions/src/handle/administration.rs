@@ -23,9 +23,14 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// [`Error::Unfinished`] after [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline).
     pub async fn ready(&self) -> Result<(), Error> {
-        let is_ready =
-            |map: &Map| self.context().is_admitted() && self.context().is_synced() && map.is_ready();
-        self.wait_until("the partitions are not bootstrapped yet, or the map has no leader", is_ready).await
+        let is_ready = |map: &Map| {
+            self.context().is_admitted() && self.context().is_synced() && map.is_ready()
+        };
+        self.wait_until(
+            "the partitions are not bootstrapped yet, or the map has no leader",
+            is_ready,
+        )
+        .await
     }
 
     /// Waits until no split or move is in progress.
@@ -34,7 +39,8 @@ impl<S: Partition> Partitions<S> {
     /// As for [`ready`](Self::ready); [`Error::Unavailable`] while the map has no leader.
     pub async fn settled(&self) -> Result<(), Error> {
         self.current_map().await?;
-        self.wait_until("a split or a move is in progress", Map::is_settled).await
+        self.wait_until("a split or a move is in progress", Map::is_settled)
+            .await
     }
 
     /// Returns a map that includes every change made before this call, on any host.
@@ -56,11 +62,21 @@ impl<S: Partition> Partitions<S> {
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
         let (context, at) = (self.context(), at.into());
         let initial_members = self.initial_members_of_split(&at).await?;
-        context.change(Change::Split { at: at.clone(), initial_members }).await?;
+        context
+            .change(Change::Split {
+                at: at.clone(),
+                initial_members,
+            })
+            .await?;
         let is_pending = |map: &Map| {
-            map.partition_of(at.as_ref()).and_then(|it| it.split.as_ref()).is_some_and(|split| split.at == at)
+            map.partition_of(at.as_ref())
+                .and_then(|it| it.split.as_ref())
+                .is_some_and(|split| split.at == at)
         };
-        self.wait_until(&format!("the split at {at} is not complete"), |map| !is_pending(map)).await?;
+        self.wait_until(&format!("the split at {at} is not complete"), |map| {
+            !is_pending(map)
+        })
+        .await?;
         if context.latest.get().is_cut_at(&at) {
             return Ok(());
         }
@@ -80,7 +96,12 @@ impl<S: Partition> Partitions<S> {
         from: impl Into<NodeId>,
         to: impl Into<NodeId>,
     ) -> Result<(), Error> {
-        self.run_moves(&[Move { group: group.into(), from: from.into(), to: to.into() }]).await
+        self.run_moves(&[Move {
+            group: group.into(),
+            from: from.into(),
+            to: to.into(),
+        }])
+        .await
     }
 
     /// Starts all moves of a plan atomically, and waits until they are complete.
@@ -98,12 +119,20 @@ impl<S: Partition> Partitions<S> {
     ///
     /// # Errors
     /// [`Error::Refused`] if the address is invalid, or belongs to another host. After [`Error::OutcomeUnknown`] the call can be repeated.
-    pub async fn add_host(&self, host: impl Into<NodeId>, address: impl AsRef<str>) -> Result<(), Error> {
+    pub async fn add_host(
+        &self,
+        host: impl Into<NodeId>,
+        address: impl AsRef<str>,
+    ) -> Result<(), Error> {
         let address = self.context().rpc.check_address(address.as_ref())?;
         // The addresses of the initial hosts are not in the map, but in the membership of the map's group.
-        let (host, members) = (host.into(), self.context().map_replica().status().membership);
-        if let Some(other) =
-            members.members().find(|other| *other != host && members.address(*other) == Some(&address))
+        let (host, members) = (
+            host.into(),
+            self.context().map_replica().status().membership,
+        );
+        if let Some(other) = members
+            .members()
+            .find(|other| *other != host && members.address(*other) == Some(&address))
         {
             return Err(Error::refused(format!(
                 "host {other} is at {address}; if it is lost, use `replace_host`"
@@ -143,7 +172,9 @@ impl<S: Partition> Partitions<S> {
             }
             // A group serves shortly before the map records that, and the map refuses a split until then.
             if placement.is_some_and(|it| it.stage == Stage::Opening) {
-                context.map_where(deadline, |newer| newer.epoch() > map.epoch()).await?;
+                context
+                    .map_where(deadline, |newer| newer.epoch() > map.epoch())
+                    .await?;
                 if context.clock.now() < deadline {
                     continue;
                 }
@@ -163,8 +194,11 @@ impl<S: Partition> Partitions<S> {
 
     pub(super) async fn run_moves(&self, moves: &[Move]) -> Result<(), Error> {
         self.change(Change::Move(moves.to_vec())).await?;
-        let has_settled =
-            |map: &Map| moves.iter().all(|step| map.placement(step.group).is_none_or(Placement::is_settled));
+        let has_settled = |map: &Map| {
+            moves
+                .iter()
+                .all(|step| map.placement(step.group).is_none_or(Placement::is_settled))
+        };
         self.wait_until("a move is not complete", has_settled).await
     }
 
@@ -179,12 +213,17 @@ impl<S: Partition> Partitions<S> {
         holds: impl Fn(&Map) -> bool,
     ) -> Result<(), Error> {
         let context = self.context();
-        match context.map_where(context.after(context.config.change_deadline), holds).await {
+        match context
+            .map_where(context.after(context.config.change_deadline), holds)
+            .await
+        {
             Ok(Some(_)) => Ok(()),
-            Ok(None) => Err(Error::Unfinished { reason: timeout_reason.to_owned() }),
-            Err(_) => {
-                Err(Error::Unfinished { reason: format!("{timeout_reason}, and this host has stopped") })
-            }
+            Ok(None) => Err(Error::Unfinished {
+                reason: timeout_reason.to_owned(),
+            }),
+            Err(_) => Err(Error::Unfinished {
+                reason: format!("{timeout_reason}, and this host has stopped"),
+            }),
         }
     }
 }

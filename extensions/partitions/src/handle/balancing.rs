@@ -19,11 +19,16 @@ impl<S: Partition> Partitions<S> {
     pub async fn report(&self) -> Result<Report, Error> {
         let (_, mut report) = collect(&self.running.router, true).await?;
         // The map's membership lacks the address of an initial host until another host has confirmed it.
-        if let Some(own) =
-            report.hosts.iter_mut().find(|host| host.id == self.id() && host.address.is_empty())
+        if let Some(own) = report
+            .hosts
+            .iter_mut()
+            .find(|host| host.id == self.id() && host.address.is_empty())
         {
             let health = self.context().map_replica().health_report().await;
-            own.address = health.ok().and_then(|health| health.address).unwrap_or_default();
+            own.address = health
+                .ok()
+                .and_then(|health| health.address)
+                .unwrap_or_default();
         }
         Ok(report)
     }
@@ -63,7 +68,9 @@ impl<S: Partition> Partitions<S> {
     ) -> Result<(), Error> {
         let (group, to) = (group.into(), to.into());
         if !self.known_map().await?.hosts().any(|host| host == to) {
-            return Err(Error::refused(format!("there is no host {to}; choose a host of group {group}")));
+            return Err(Error::refused(format!(
+                "there is no host {to}; choose a host of group {group}"
+            )));
         }
         if self.context().presence_at(to, group).await.is_none() {
             return Err(Error::unavailable(format!("host {to} does not respond")));

@@ -38,8 +38,11 @@ pub struct Partitions<S: Partition> {
 pub(crate) type AnyPartitions = Partitions<Erased>;
 
 /// A function that opens a client listener on the host of the partitions.
-pub(crate) type ListenerFactory =
-    Box<dyn Fn(ClientListenerConfig, Incoming, ClientAccess) -> io::Result<ClientListener> + Send + Sync>;
+pub(crate) type ListenerFactory = Box<
+    dyn Fn(ClientListenerConfig, Incoming, ClientAccess) -> io::Result<ClientListener>
+        + Send
+        + Sync,
+>;
 
 pub(crate) fn listener_factory(host: Host<(), ()>) -> ListenerFactory {
     Box::new(move |config, incoming, access| config.serve_host(incoming, &host, access))
@@ -73,14 +76,21 @@ impl<S: Partition> Partitions<S> {
         tasks: Vec<JoinHandle<()>>,
     ) -> Self {
         Self {
-            running: Arc::new(Running { listener_factory, router, tasks: Mutex::new(tasks) }),
+            running: Arc::new(Running {
+                listener_factory,
+                router,
+                tasks: Mutex::new(tasks),
+            }),
             machine: PhantomData,
         }
     }
 
     /// Returns a handle with another type. `T` is [`Erased`], or the state machine of the partitions.
     pub(crate) fn with_type<T: Partition>(&self) -> Partitions<T> {
-        Partitions { running: self.running.clone(), machine: PhantomData }
+        Partitions {
+            running: self.running.clone(),
+            machine: PhantomData,
+        }
     }
 
     pub(crate) fn context(&self) -> &HostContext {
@@ -113,7 +123,10 @@ impl<S: Partition> Partitions<S> {
     /// Returns the spans of the partitions that this host leads, by its local view. Use it for work that one host does for each partition.
     pub fn led(&self) -> Vec<Span> {
         let map = self.map();
-        let led = map.partitions().iter().filter(|partition| self.context().leads(partition.group));
+        let led = map
+            .partitions()
+            .iter()
+            .filter(|partition| self.context().leads(partition.group));
         led.map(|partition| partition.span.clone()).collect()
     }
 
@@ -209,7 +222,9 @@ impl<S: Partition> Partitions<S> {
 
     async fn known_map(&self) -> Result<Arc<Map>, Error> {
         let context = self.context();
-        context.known_map(context.after(context.config.request_deadline)).await
+        context
+            .known_map(context.after(context.config.request_deadline))
+            .await
     }
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use consensus_api::internal::RetrySafety;
 use consensus_api::internal::Explain;
+use consensus_api::internal::RetrySafety;
 use consensus_api::{GroupId, NodeId, StateMachine};
 use futures::StreamExt;
 use futures::stream::iter;
@@ -51,7 +51,10 @@ impl<S: Partition> Partitions<S> {
         address: impl AsRef<str>,
     ) -> Result<(), Error> {
         let (context, old, new) = (self.context(), old.into(), new.into());
-        let (address, map) = (context.rpc.check_address(address.as_ref())?, self.current_map().await?);
+        let (address, map) = (
+            context.rpc.check_address(address.as_ref())?,
+            self.current_map().await?,
+        );
         if old == new {
             return Err(Error::refused(format!(
                 "start host {old} on its empty disk; its groups add it again automatically"
@@ -70,10 +73,14 @@ impl<S: Partition> Partitions<S> {
         }
         let members = context.map_replica().members().await?;
         let is_taken = members.address(old) == Some(&address) || map.address(old) == address;
-        self.add_host(new, if is_taken { "" } else { &address }).await?;
+        self.add_host(new, if is_taken { "" } else { &address })
+            .await?;
         self.change(Change::Drain(old)).await?;
         let mut attempts = context.attempts(RetrySafety::Idempotent);
-        while !attempts.is_over(self.take_over(old, new, &address).await).await? {}
+        while !attempts
+            .is_over(self.take_over(old, new, &address).await)
+            .await?
+        {}
         Ok(())
     }
 
@@ -84,7 +91,10 @@ impl<S: Partition> Partitions<S> {
         if !address.is_empty() && members.address(new) != Some(address) {
             // The reconciler adds the new host to group 0, and may be changing the membership now.
             let retry = |error: consensus_api::Error| {
-                Error::unavailable(format!("host {new} has no address yet: {}", error.explain().cause))
+                Error::unavailable(format!(
+                    "host {new} has no address yet: {}",
+                    error.explain().cause
+                ))
             };
             if members.address(old) == Some(address) {
                 // The reconciler adds the draining host again, without its address.
@@ -94,22 +104,44 @@ impl<S: Partition> Partitions<S> {
         }
         let map = self.current_map().await?;
         // A bootstrapping group cannot move. It is bootstrapped again without the draining host.
-        let movable =
-            map.groups().filter(|(_, it)| it.stage != Stage::Bootstrapping && it.hosts().contains(&old));
-        let moves: Vec<Move> = movable.map(|(group, _)| Move { group, from: old, to: new }).collect();
+        let movable = map
+            .groups()
+            .filter(|(_, it)| it.stage != Stage::Bootstrapping && it.hosts().contains(&old));
+        let moves: Vec<Move> = movable
+            .map(|(group, _)| Move {
+                group,
+                from: old,
+                to: new,
+            })
+            .collect();
         if !moves.is_empty() {
             self.change(Change::Move(moves)).await?;
         }
-        if let Some((group, placement)) = map.groups().find(|(_, placement)| placement.has_replica_on(old)) {
+        if let Some((group, placement)) = map
+            .groups()
+            .find(|(_, placement)| placement.has_replica_on(old))
+        {
             return Err(Error::unavailable(format!("group {group} is {placement}")));
         }
         // A group that also waits for another dead host settles only after the replacement of that host.
-        let joining = || map.groups().filter(|(_, placement)| placement.joining().contains(&new));
-        let others: BTreeSet<NodeId> = joining().flat_map(|(_, it)| it.joining()).copied().collect();
+        let joining = || {
+            map.groups()
+                .filter(|(_, placement)| placement.joining().contains(&new))
+        };
+        let others: BTreeSet<NodeId> = joining()
+            .flat_map(|(_, it)| it.joining())
+            .copied()
+            .collect();
         let others: Vec<NodeId> = others.into_iter().filter(|host| *host != new).collect();
-        let responding = self.context().hosts_where(&others, GroupId::ZERO, |_| true).await;
-        let can_settle =
-            |it: &Placement| it.joining().iter().all(|host| *host == new || responding.contains(host));
+        let responding = self
+            .context()
+            .hosts_where(&others, GroupId::ZERO, |_| true)
+            .await;
+        let can_settle = |it: &Placement| {
+            it.joining()
+                .iter()
+                .all(|host| *host == new || responding.contains(host))
+        };
         if let Some((group, placement)) = joining().find(|(_, placement)| can_settle(placement)) {
             return Err(Error::unavailable(format!("group {group} is {placement}")));
         }
@@ -124,11 +156,15 @@ impl<S: Partition> Partitions<S> {
         }
         // A bootstrapping group holds no keys, and a split seals no keys before all hosts vote.
         let is_assigned = |group: &GroupId| {
-            map.placement(*group)
-                .is_some_and(|it| it.stage != Stage::Bootstrapping && it.hosts().contains(&context.id))
+            map.placement(*group).is_some_and(|it| {
+                it.stage != Stage::Bootstrapping && it.hosts().contains(&context.id)
+            })
         };
-        let groups: Vec<GroupId> =
-            map.groups().map(|(group, _)| group).filter(|it| is_assigned(it) && !done.contains(it)).collect();
+        let groups: Vec<GroupId> = map
+            .groups()
+            .map(|(group, _)| group)
+            .filter(|it| is_assigned(it) && !done.contains(it))
+            .collect();
         let check = |group| async move {
             let outcome = match context.replica(group) {
                 Some(replica) => check_vote(&replica).await,
@@ -137,13 +173,15 @@ impl<S: Partition> Partitions<S> {
             };
             (group, outcome)
         };
-        let (mut checks, mut result) = (iter(groups).map(check).buffer_unordered(CHECKS_MAX), Ok(()));
+        let (mut checks, mut result) =
+            (iter(groups).map(check).buffer_unordered(CHECKS_MAX), Ok(()));
         while let Some((group, outcome)) = checks.next().await {
             match outcome {
                 Ok(()) => _ = done.insert(group),
                 Err(why) => {
-                    result =
-                        Err(Error::unavailable(format!("the replica of group {group} is behind: {why}")));
+                    result = Err(Error::unavailable(format!(
+                        "the replica of group {group} is behind: {why}"
+                    )));
                 }
             }
         }

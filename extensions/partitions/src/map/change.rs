@@ -99,7 +99,9 @@ impl Map {
                 self.initialize_in_zones(&layout, &zones)?
             }
             Change::Started(_) | Change::StartedInZones { .. } => false,
-            _ if self.partitions.is_empty() => return Err(Error::unavailable("there is no map yet")),
+            _ if self.partitions.is_empty() => {
+                return Err(Error::unavailable("there is no map yet"));
+            }
             Change::Move(_) | Change::Split { .. } if self.is_recovering() => {
                 return Err(Error::unavailable(
                     "a recovery is in progress; if it was interrupted, run it again",
@@ -109,16 +111,28 @@ impl Map {
             Change::Drain(host) => self.drain(host)?,
             Change::RemoveHost(host) => self.remove_host(host)?,
             Change::Move(moves) => self.begin_moves(&moves)?,
-            Change::Split { at, initial_members } => self.begin_split(at, &initial_members)?,
-            Change::Rebootstrap { group, initial_members } => self.rebootstrap(group, &initial_members)?,
-            Change::Bootstrapped(group) => self.advance(group, Stage::Bootstrapping, Stage::Opening),
+            Change::Split {
+                at,
+                initial_members,
+            } => self.begin_split(at, &initial_members)?,
+            Change::Rebootstrap {
+                group,
+                initial_members,
+            } => self.rebootstrap(group, &initial_members)?,
+            Change::Bootstrapped(group) => {
+                self.advance(group, Stage::Bootstrapping, Stage::Opening)
+            }
             Change::Opened(group) => self.mark_opened(group),
             Change::Abandoned(group) => self.abandon_split(group),
             Change::Settled { group, epoch } => self.mark_settled(group, epoch),
             Change::Recovery(step) => self.apply_recovery(step)?,
             Change::Left { group, epoch, host } => {
-                let is_current = |it: &&mut Placement| it.epoch == epoch && it.stage != Stage::Frozen;
-                self.groups.get_mut(&group).filter(is_current).is_some_and(|it| it.drop_leaving(host))
+                let is_current =
+                    |it: &&mut Placement| it.epoch == epoch && it.stage != Stage::Frozen;
+                self.groups
+                    .get_mut(&group)
+                    .filter(is_current)
+                    .is_some_and(|it| it.drop_leaving(host))
             }
         };
         self.epoch += u64::from(has_changed);
@@ -126,22 +140,38 @@ impl Map {
     }
 
     /// Creates the initial partitions. `assignments` gives the hosts of each.
-    fn initialize(&mut self, layout: &Layout, assignments: impl Iterator<Item = Vec<NodeId>>) -> Outcome {
-        layout.check().map_err(|error| Error::refused(error.to_string()))?;
-        self.hosts = layout.hosts.iter().map(|host| (*host, HostEntry::default())).collect();
+    fn initialize(
+        &mut self,
+        layout: &Layout,
+        assignments: impl Iterator<Item = Vec<NodeId>>,
+    ) -> Outcome {
+        layout
+            .check()
+            .map_err(|error| Error::refused(error.to_string()))?;
+        self.hosts = layout
+            .hosts
+            .iter()
+            .map(|host| (*host, HostEntry::default()))
+            .collect();
         let mut voters = Placement::new(layout.map_voters(), layout.map_voters(), self.epoch + 1);
         voters.stage = Stage::Serving;
         self.groups.insert(GroupId::ZERO, voters);
         for (span, hosts) in layout.spans().into_iter().zip(assignments) {
             let group = self.allocate_group(&hosts, &hosts)?;
-            self.partitions.push(MapEntry { span, group, split: None });
+            self.partitions.push(MapEntry {
+                span,
+                group,
+                split: None,
+            });
         }
         Ok(true)
     }
 
     /// The hosts with the lowest ids have bootstrapped the map's group, so its votes reach their zones by moves.
     fn initialize_in_zones(&mut self, layout: &Layout, zones: &Zones) -> Outcome {
-        zones.check(layout).map_err(|error| Error::refused(error.to_string()))?;
+        zones
+            .check(layout)
+            .map_err(|error| Error::refused(error.to_string()))?;
         self.initialize(layout, zones.assignments(layout.copies))?;
         let voters = layout.map_voters();
         let spread = zones.assignments(voters.len()).next().unwrap_or_default();
@@ -149,15 +179,25 @@ impl Map {
         let joining = spread.iter().filter(|host| !voters.contains(host));
         let moves: Vec<Move> = leaving
             .zip(joining)
-            .map(|(from, to)| Move { group: GroupId::ZERO, from: *from, to: *to })
+            .map(|(from, to)| Move {
+                group: GroupId::ZERO,
+                from: *from,
+                to: *to,
+            })
             .collect();
         self.begin_moves(&moves).map(|_| true)
     }
 
-    fn allocate_group(&mut self, hosts: &[NodeId], initial_members: &[NodeId]) -> Result<GroupId, Error> {
+    fn allocate_group(
+        &mut self,
+        hosts: &[NodeId],
+        initial_members: &[NodeId],
+    ) -> Result<GroupId, Error> {
         let placement = Placement::new(hosts, initial_members, self.epoch + 1);
         if !placement.is_majority(initial_members) {
-            return Err(Error::unavailable("no majority of the partition's hosts responds"));
+            return Err(Error::unavailable(
+                "no majority of the partition's hosts responds",
+            ));
         }
         self.check_group_ids(1)?;
         Ok(self.insert_group(placement))
@@ -182,23 +222,35 @@ impl Map {
         if let Some(known) = self.hosts.get_mut(&host) {
             if !known.address.is_empty() && !address.is_empty() && known.address != address {
                 let at = &known.address;
-                return Err(Error::refused(format!("host {host} is at {at}; give a new host a new ID")));
+                return Err(Error::refused(format!(
+                    "host {host} is at {at}; give a new host a new ID"
+                )));
             }
             return Ok(std::mem::take(&mut known.is_draining));
         }
-        if self.hosts.len() >= Membership::MEMBERS_MAX || address.len() > Membership::ADDRESS_BYTES_MAX {
+        if self.hosts.len() >= Membership::MEMBERS_MAX
+            || address.len() > Membership::ADDRESS_BYTES_MAX
+        {
             let (hosts, bytes) = (Membership::MEMBERS_MAX, Membership::ADDRESS_BYTES_MAX);
             return Err(Error::refused(format!(
                 "the limits are {hosts} hosts and addresses of {bytes} bytes"
             )));
         }
-        if let Some(other) = self.hosts().find(|other| !address.is_empty() && self.address(*other) == address)
+        if let Some(other) = self
+            .hosts()
+            .find(|other| !address.is_empty() && self.address(*other) == address)
         {
             return Err(Error::refused(format!(
                 "host {other} is at {address}; if it is lost, use `replace_host`"
             )));
         }
-        self.hosts.insert(host, HostEntry { address, is_draining: false });
+        self.hosts.insert(
+            host,
+            HostEntry {
+                address,
+                is_draining: false,
+            },
+        );
         Ok(true)
     }
 
@@ -209,9 +261,13 @@ impl Map {
     }
 
     fn remove_host(&mut self, host: NodeId) -> Outcome {
-        if let Some((group, _)) = self.groups().find(|(_, placement)| placement.has_replica_on(host)) {
-            let reason =
-                format!("host {host} has a replica of group {group}; drain it, and run the plan first");
+        if let Some((group, _)) = self
+            .groups()
+            .find(|(_, placement)| placement.has_replica_on(host))
+        {
+            let reason = format!(
+                "host {host} has a replica of group {group}; drain it, and run the plan first"
+            );
             return Err(Error::refused(reason));
         }
         self.check_enough_hosts_without(host)?;
@@ -220,24 +276,36 @@ impl Map {
 
     /// Checks that every replica has enough hosts left without `host`.
     fn check_enough_hosts_without(&self, host: NodeId) -> Result<(), Error> {
-        let needed = self.groups.values().map(|group| group.hosts().len()).max().unwrap_or_default();
+        let needed = self
+            .groups
+            .values()
+            .map(|group| group.hosts().len())
+            .max()
+            .unwrap_or_default();
         let left = self.active_hosts().filter(|other| *other != host).count();
         let too_few = || {
             format!(
                 "without host {host}, {left} hosts are left for {needed} replicas; add a host first, or use `replace_host`"
             )
         };
-        if left < needed { Err(Error::refused(too_few())) } else { Ok(()) }
+        if left < needed {
+            Err(Error::refused(too_few()))
+        } else {
+            Ok(())
+        }
     }
 
     fn begin_moves(&mut self, moves: &[Move]) -> Outcome {
         let mut groups = self.groups.clone();
         for &Move { group, from, to } in moves {
             let reject = |problem: &str| {
-                let reason = format!("group {group} cannot move from host {from} to host {to}: {problem}");
+                let reason =
+                    format!("group {group} cannot move from host {from} to host {to}: {problem}");
                 Err(Error::refused(reason))
             };
-            let Some(placement) = groups.get_mut(&group) else { return reject("there is no such group") };
+            let Some(placement) = groups.get_mut(&group) else {
+                return reject("there is no such group");
+            };
             if !self.hosts.contains_key(&to) {
                 return Err(no_host(to));
             }
@@ -248,7 +316,9 @@ impl Map {
                 return reject(&format!("it is {placement}; plan again"));
             }
             if placement.stage == Stage::Bootstrapping {
-                return Err(Error::unavailable(format!("group {group} is being bootstrapped")));
+                return Err(Error::unavailable(format!(
+                    "group {group} is being bootstrapped"
+                )));
             }
             placement.replace(from, to, self.epoch + 1);
         }
@@ -258,7 +328,9 @@ impl Map {
 
     fn begin_split(&mut self, at: Key, initial_members: &[NodeId]) -> Outcome {
         let position = self.position_of(at.as_ref()).unwrap_or_default();
-        let Some(MapEntry { span, group, split }) = self.partitions.get(position) else { return Ok(false) };
+        let Some(MapEntry { span, group, split }) = self.partitions.get(position) else {
+            return Ok(false);
+        };
         if span.range().is_none() {
             return Err(Error::refused("fixed partitions do not split; move them"));
         }
@@ -267,11 +339,19 @@ impl Map {
         }
         if at.0.len() > Self::CUT_BYTES_MAX || self.groups.len() > Self::PARTITIONS_MAX {
             let (partitions, bytes) = (Self::PARTITIONS_MAX, Self::CUT_BYTES_MAX);
-            let reason = format!("the limits are {partitions} partitions and boundary keys of {bytes} bytes");
+            let reason = format!(
+                "the limits are {partitions} partitions and boundary keys of {bytes} bytes"
+            );
             return Err(Error::refused(reason));
         }
-        let serving = self.placement(*group).filter(|old| old.stage == Stage::Serving && split.is_none());
-        let busy = || Error::unavailable(format!("the partition {span} is being bootstrapped or split"));
+        let serving = self
+            .placement(*group)
+            .filter(|old| old.stage == Stage::Serving && split.is_none());
+        let busy = || {
+            Error::unavailable(format!(
+                "the partition {span} is being bootstrapped or split"
+            ))
+        };
         let hosts = serving.ok_or_else(busy)?.hosts().to_vec();
         let group = self.allocate_group(&hosts, initial_members)?;
         self.partitions[position].split = Some(Split { at, group });
@@ -279,7 +359,9 @@ impl Map {
     }
 
     fn rebootstrap(&mut self, old: GroupId, initial_members: &[NodeId]) -> Outcome {
-        let Some(placement) = self.placement(old) else { return Ok(false) };
+        let Some(placement) = self.placement(old) else {
+            return Ok(false);
+        };
         let mut holds_nothing = placement.stage == Stage::Bootstrapping;
         holds_nothing |= mutated("map/open-group-given-up");
         if !holds_nothing {
@@ -289,14 +371,21 @@ impl Map {
         let new = self.allocate_group(&hosts, initial_members)?;
         self.groups.remove(&old);
         for MapEntry { group, split, .. } in &mut self.partitions {
-            let group_ids = [group].into_iter().chain(split.as_mut().map(|split| &mut split.group));
-            group_ids.filter(|group| **group == old).for_each(|group| *group = new);
+            let group_ids = [group]
+                .into_iter()
+                .chain(split.as_mut().map(|split| &mut split.group));
+            group_ids
+                .filter(|group| **group == old)
+                .for_each(|group| *group = new);
         }
         Ok(true)
     }
 
     pub(super) fn advance(&mut self, group: GroupId, from: Stage, to: Stage) -> bool {
-        let placement = self.groups.get_mut(&group).filter(|placement| placement.stage == from);
+        let placement = self
+            .groups
+            .get_mut(&group)
+            .filter(|placement| placement.stage == from);
         placement.map(|placement| placement.stage = to).is_some()
     }
 
@@ -304,12 +393,23 @@ impl Map {
         if !self.advance(group, Stage::Opening, Stage::Serving) {
             return false;
         }
-        let halves = self.partitions.iter().enumerate().find_map(|(position, old)| {
-            let split = old.split.as_ref().filter(|split| split.group == group)?;
-            Some((position, old.span.cut(&split.at)?))
-        });
+        let halves = self
+            .partitions
+            .iter()
+            .enumerate()
+            .find_map(|(position, old)| {
+                let split = old.split.as_ref().filter(|split| split.group == group)?;
+                Some((position, old.span.cut(&split.at)?))
+            });
         if let Some((position, (lower, upper))) = halves {
-            self.partitions.insert(position + 1, MapEntry { span: upper, group, split: None });
+            self.partitions.insert(
+                position + 1,
+                MapEntry {
+                    span: upper,
+                    group,
+                    split: None,
+                },
+            );
             self.partitions[position].split = None;
             if mutated("map/old-range-kept") {
                 return true;
@@ -321,8 +421,11 @@ impl Map {
 
     fn abandon_split(&mut self, group: GroupId) -> bool {
         let is_opening = self.stage(group) == Some(Stage::Opening);
-        let abandon = |old: &mut MapEntry| old.split.take_if(|split| split.group == group).is_some();
-        is_opening && self.partitions.iter_mut().any(abandon) && self.groups.remove(&group).is_some()
+        let abandon =
+            |old: &mut MapEntry| old.split.take_if(|split| split.group == group).is_some();
+        is_opening
+            && self.partitions.iter_mut().any(abandon)
+            && self.groups.remove(&group).is_some()
     }
 
     fn mark_settled(&mut self, group: GroupId, epoch: u64) -> bool {
@@ -331,7 +434,11 @@ impl Map {
                 && !matches!(placement.stage, Stage::Bootstrapping | Stage::Frozen)
                 && !placement.is_settled()
         };
-        self.groups.get_mut(&group).filter(awaits_report).map(Placement::settle).is_some()
+        self.groups
+            .get_mut(&group)
+            .filter(awaits_report)
+            .map(Placement::settle)
+            .is_some()
     }
 }
 

@@ -29,24 +29,45 @@ impl Layout {
     pub(crate) fn check(&self) -> Result<(), OptionError> {
         let reject = |option, problem: String| Err(OptionError::new(option, problem));
         let (hosts, copies) = (self.hosts.len(), self.copies);
-        if !(1..=Membership::MEMBERS_MAX).contains(&hosts) || !self.hosts.is_sorted_by(|a, b| a < b) {
-            return reject("hosts", format!("must name 1 to {} hosts, each once", Membership::MEMBERS_MAX));
+        if !(1..=Membership::MEMBERS_MAX).contains(&hosts) || !self.hosts.is_sorted_by(|a, b| a < b)
+        {
+            return reject(
+                "hosts",
+                format!(
+                    "must name 1 to {} hosts, each once",
+                    Membership::MEMBERS_MAX
+                ),
+            );
         }
         if !(1..=hosts).contains(&copies) {
-            return reject("copies", format!("is {copies}; it may be 1 to the number of hosts, {hosts}"));
+            return reject(
+                "copies",
+                format!("is {copies}; it may be 1 to the number of hosts, {hosts}"),
+            );
         }
         let partitions_max = Map::PARTITIONS_MAX;
         match &self.scheme {
-            Scheme::Hash(count) if !(1..=partitions_max).contains(&(*count as usize)) => {
-                reject("by_hash", format!("is {count}; it may be 1 to {partitions_max}"))
-            }
-            Scheme::Range(cuts) if cuts.len() >= partitions_max || !cuts.is_sorted_by(|a, b| a < b) => {
-                reject("by_range", format!("must name fewer than {partitions_max} keys, each once"))
+            Scheme::Hash(count) if !(1..=partitions_max).contains(&(*count as usize)) => reject(
+                "by_hash",
+                format!("is {count}; it may be 1 to {partitions_max}"),
+            ),
+            Scheme::Range(cuts)
+                if cuts.len() >= partitions_max || !cuts.is_sorted_by(|a, b| a < b) =>
+            {
+                reject(
+                    "by_range",
+                    format!("must name fewer than {partitions_max} keys, each once"),
+                )
             }
             Scheme::Range(cuts)
-                if !cuts.iter().all(|cut| (1..=Map::CUT_BYTES_MAX).contains(&cut.0.len())) =>
+                if !cuts
+                    .iter()
+                    .all(|cut| (1..=Map::CUT_BYTES_MAX).contains(&cut.0.len())) =>
             {
-                reject("by_range", format!("must name keys of at most {} bytes", Map::CUT_BYTES_MAX))
+                reject(
+                    "by_range",
+                    format!("must name keys of at most {} bytes", Map::CUT_BYTES_MAX),
+                )
             }
             _ => Ok(()),
         }
@@ -59,24 +80,43 @@ impl Layout {
 
     pub(super) fn spans(&self) -> Vec<Span> {
         match &self.scheme {
-            Scheme::Hash(count) => (0..*count).map(|index| Span::Slot { index, count: *count }).collect(),
+            Scheme::Hash(count) => (0..*count)
+                .map(|index| Span::Slot {
+                    index,
+                    count: *count,
+                })
+                .collect(),
             Scheme::Range(cuts) => {
                 let starts = [Key::default()].into_iter().chain(cuts.iter().cloned());
                 let ends = cuts.iter().cloned().map(Some).chain([None]);
-                starts.zip(ends).map(|(start, end)| Span::Range(KeyRange { start, end })).collect()
+                starts
+                    .zip(ends)
+                    .map(|(start, end)| Span::Range(KeyRange { start, end }))
+                    .collect()
             }
         }
     }
 
     /// Returns the hosts of the partition at `position`. Assigned round-robin, so replica counts differ by at most 1 between hosts.
     pub(super) fn hosts_of(&self, position: usize) -> Vec<NodeId> {
-        let first = (position * self.copies).checked_rem(self.hosts.len()).unwrap_or_default();
-        self.hosts.iter().copied().cycle().skip(first).take(self.copies).collect()
+        let first = (position * self.copies)
+            .checked_rem(self.hosts.len())
+            .unwrap_or_default();
+        self.hosts
+            .iter()
+            .copied()
+            .cycle()
+            .skip(first)
+            .take(self.copies)
+            .collect()
     }
 
     /// Returns true if `map` may have been created with this scheme. Ranges split later, so their boundaries are not compared.
     pub(crate) fn fits(&self, map: &Map) -> bool {
-        match (&self.scheme, map.partitions.first().map(|first| &first.span)) {
+        match (
+            &self.scheme,
+            map.partitions.first().map(|first| &first.span),
+        ) {
             (Scheme::Hash(given), Some(Span::Slot { count, .. })) => given == count,
             (Scheme::Range(_), Some(Span::Range(_))) => true,
             _ => false,

@@ -114,11 +114,18 @@ pub(crate) struct MapMachine {
 
 impl MapMachine {
     pub(crate) const fn new(map: Arc<Map>, latest: Arc<LatestMap>, version: u32) -> Self {
-        Self { map, latest, version }
+        Self {
+            map,
+            latest,
+            version,
+        }
     }
 
     fn publish(&self) {
-        self.latest.publish(Published { map: self.map.clone(), is_own: true });
+        self.latest.publish(Published {
+            map: self.map.clone(),
+            is_own: true,
+        });
     }
 
     /// Returns the epoch of the map in this replica. A map from another host may be newer.

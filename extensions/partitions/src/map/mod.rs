@@ -55,7 +55,10 @@ impl MapEntry {
     /// Returns the group that holds `key` after the split in progress, if any, completes. Keys with the same result can share a command
     /// throughout the split.
     pub fn group_after_split(&self, key: &[u8]) -> GroupId {
-        self.split.as_ref().filter(|split| key >= split.at.as_ref()).map_or(self.group, |split| split.group)
+        self.split
+            .as_ref()
+            .filter(|split| key >= split.at.as_ref())
+            .map_or(self.group, |split| split.group)
     }
 }
 
@@ -128,11 +131,16 @@ impl Map {
     /// Returns true if the map is ready, and no split or move is in progress.
     pub fn is_settled(&self) -> bool {
         self.is_ready()
-            && self.groups.values().all(|group| group.stage == Stage::Serving && group.is_settled())
+            && self
+                .groups
+                .values()
+                .all(|group| group.stage == Stage::Serving && group.is_settled())
     }
 
     pub(crate) fn groups(&self) -> impl Iterator<Item = (GroupId, &Placement)> {
-        self.groups.iter().map(|(group, placement)| (*group, placement))
+        self.groups
+            .iter()
+            .map(|(group, placement)| (*group, placement))
     }
 
     pub(crate) fn has_host(&self, host: NodeId) -> bool {
@@ -149,16 +157,24 @@ impl Map {
 
     /// Returns true if the map has allocated this group id, even if it has since abandoned the group.
     pub(crate) fn has_allocated(&self, group: GroupId) -> bool {
-        group.0.checked_sub(Self::FIRST_GROUP.0).is_some_and(|number| number < self.numbered)
+        group
+            .0
+            .checked_sub(Self::FIRST_GROUP.0)
+            .is_some_and(|number| number < self.numbered)
     }
 
     /// Returns true if a map may allocate this group id.
     pub(crate) fn is_partition_id(group: GroupId) -> bool {
-        group.0.checked_sub(Self::FIRST_GROUP.0).is_some_and(|number| number < ALLOCATED_GROUPS_MAX)
+        group
+            .0
+            .checked_sub(Self::FIRST_GROUP.0)
+            .is_some_and(|number| number < ALLOCATED_GROUPS_MAX)
     }
 
     pub(crate) fn partition_in(&self, group: GroupId) -> Option<&MapEntry> {
-        self.partitions.iter().find(|partition| partition.group == group)
+        self.partitions
+            .iter()
+            .find(|partition| partition.group == group)
     }
 
     /// Returns the partition in which `span` starts.
@@ -171,7 +187,9 @@ impl Map {
 
     /// Returns true if a range starts at `at`.
     pub(crate) fn is_cut_at(&self, at: &Key) -> bool {
-        let range = self.partition_of(at.as_ref()).and_then(|partition| partition.span.range());
+        let range = self
+            .partition_of(at.as_ref())
+            .and_then(|partition| partition.span.range());
         range.is_some_and(|range| range.start == *at)
     }
 
@@ -179,9 +197,15 @@ impl Map {
         if let Span::Slot { count, .. } = self.partitions.first()?.span {
             return slot_of(key, count).map(|slot| slot as usize);
         }
-        let starts_at_or_before =
-            |entry: &MapEntry| entry.span.range().is_some_and(|range| range.start.as_ref() <= key);
-        self.partitions.partition_point(starts_at_or_before).checked_sub(1)
+        let starts_at_or_before = |entry: &MapEntry| {
+            entry
+                .span
+                .range()
+                .is_some_and(|range| range.start.as_ref() <= key)
+        };
+        self.partitions
+            .partition_point(starts_at_or_before)
+            .checked_sub(1)
     }
 
     /// Returns the hosts that are not draining.
@@ -194,13 +218,19 @@ impl Map {
 impl fmt::Display for Map {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "epoch {}", self.epoch)?;
-        self.placement(GroupId::ZERO).iter().try_for_each(|voters| write!(f, ", decided {voters}"))?;
+        self.placement(GroupId::ZERO)
+            .iter()
+            .try_for_each(|voters| write!(f, ", decided {voters}"))?;
         for MapEntry { span, group, split } in &self.partitions {
             write!(f, "\n{span}: group {group}")?;
-            self.placement(*group).iter().try_for_each(|placement| write!(f, " {placement}"))?;
+            self.placement(*group)
+                .iter()
+                .try_for_each(|placement| write!(f, " {placement}"))?;
             if let Some(Split { at, group }) = split {
                 write!(f, "; splits at {at} into group {group}")?;
-                self.placement(*group).iter().try_for_each(|placement| write!(f, " {placement}"))?;
+                self.placement(*group)
+                    .iter()
+                    .try_for_each(|placement| write!(f, " {placement}"))?;
             }
         }
         Ok(())

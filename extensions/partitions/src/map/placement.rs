@@ -38,8 +38,18 @@ impl Placement {
     pub(super) fn new(hosts: &[NodeId], initial_members: &[NodeId], epoch: u64) -> Self {
         let mut hosts = hosts.to_vec();
         hosts.sort_unstable();
-        let joining = hosts.iter().copied().filter(|host| !initial_members.contains(host)).collect();
-        Self { stage: Stage::Bootstrapping, epoch, hosts, joining, leaving: Vec::new() }
+        let joining = hosts
+            .iter()
+            .copied()
+            .filter(|host| !initial_members.contains(host))
+            .collect();
+        Self {
+            stage: Stage::Bootstrapping,
+            epoch,
+            hosts,
+            joining,
+            leaving: Vec::new(),
+        }
     }
 
     /// Returns the target voters, sorted by id.
@@ -78,12 +88,21 @@ impl Placement {
 
     /// Returns the initial members. Meaningful only while the group is bootstrapping.
     pub(crate) fn initial_members(&self) -> Vec<NodeId> {
-        self.hosts.iter().copied().filter(|host| self.is_settled_on(*host)).collect()
+        self.hosts
+            .iter()
+            .copied()
+            .filter(|host| self.is_settled_on(*host))
+            .collect()
     }
 
     /// Returns true if `initial_members` are a majority of the hosts. A minority could be partitioned from the rest, and then unable to add them.
     pub(crate) fn is_majority(&self, initial_members: &[NodeId]) -> bool {
-        2 * self.hosts.iter().filter(|host| initial_members.contains(host)).count() > self.hosts.len()
+        2 * self
+            .hosts
+            .iter()
+            .filter(|host| initial_members.contains(host))
+            .count()
+            > self.hosts.len()
     }
 
     /// Replaces the host `from` by the host `to`. An earlier move may still be in progress.
@@ -101,8 +120,11 @@ impl Placement {
 
     /// Adds those of `hosts` that have no replica in this placement as leaving, so that they keep their logs until the group has removed them.
     pub(super) fn add_leaving(&mut self, hosts: &[NodeId], epoch: u64) {
-        let unlisted: Vec<NodeId> =
-            hosts.iter().copied().filter(|host| !self.has_replica_on(*host)).collect();
+        let unlisted: Vec<NodeId> = hosts
+            .iter()
+            .copied()
+            .filter(|host| !self.has_replica_on(*host))
+            .collect();
         self.leaving.extend(unlisted);
         self.leaving.sort_unstable();
         self.epoch = epoch;
@@ -111,7 +133,12 @@ impl Placement {
     /// Freezes the group. The hosts without a surviving replica count as joining, and further survivors as leaving.
     pub(super) fn freeze(&mut self, survivors: &[NodeId], epoch: u64) {
         self.stage = Stage::Frozen;
-        self.joining = self.hosts.iter().copied().filter(|host| !survivors.contains(host)).collect();
+        self.joining = self
+            .hosts
+            .iter()
+            .copied()
+            .filter(|host| !survivors.contains(host))
+            .collect();
         self.leaving.clear();
         self.add_leaving(survivors, epoch);
     }
@@ -123,7 +150,11 @@ impl Placement {
 
     /// Removes `host` from the leaving hosts. Returns false if it was not leaving.
     pub(super) fn drop_leaving(&mut self, host: NodeId) -> bool {
-        self.leaving.iter().position(|other| *other == host).map(|at| self.leaving.remove(at)).is_some()
+        self.leaving
+            .iter()
+            .position(|other| *other == host)
+            .map(|at| self.leaving.remove(at))
+            .is_some()
     }
 
     pub(super) fn settle(&mut self) {
@@ -134,9 +165,19 @@ impl Placement {
 
 impl fmt::Display for Placement {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let names = |hosts: &[NodeId]| hosts.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ");
+        let names = |hosts: &[NodeId]| {
+            hosts
+                .iter()
+                .map(NodeId::to_string)
+                .collect::<Vec<_>>()
+                .join(", ")
+        };
         write!(f, "on {}", names(&self.hosts))?;
-        let words = if self.stage == Stage::Frozen { ["lost", "also"] } else { ["joining", "leaving"] };
+        let words = if self.stage == Stage::Frozen {
+            ["lost", "also"]
+        } else {
+            ["joining", "leaving"]
+        };
         for (hosts, what) in [&self.joining, &self.leaving].into_iter().zip(words) {
             if !hosts.is_empty() {
                 write!(f, " ({what}: {})", names(hosts))?;

@@ -69,17 +69,28 @@ impl Map {
 
     pub(super) fn apply_recovery(&mut self, step: RecoveryStep) -> Result<bool, Error> {
         match step {
-            RecoveryStep::Begin => Ok(self.advance(GroupId::ZERO, Stage::Serving, Stage::Recovering)),
-            _ if !self.is_recovering() => Err(Error::unavailable("another call has ended the recovery")),
+            RecoveryStep::Begin => {
+                Ok(self.advance(GroupId::ZERO, Stage::Serving, Stage::Recovering))
+            }
+            _ if !self.is_recovering() => {
+                Err(Error::unavailable("another call has ended the recovery"))
+            }
             RecoveryStep::Freeze { group, survivors } => Ok(self.freeze(group, &survivors)),
-            RecoveryStep::Replace { old, pieces, live } => self.replace_partition(&old, pieces, &live),
+            RecoveryStep::Replace { old, pieces, live } => {
+                self.replace_partition(&old, pieces, &live)
+            }
             RecoveryStep::End => self.end_recovery(),
         }
     }
 
     fn freeze(&mut self, group: GroupId, survivors: &[NodeId]) -> bool {
-        let placement = self.groups.get_mut(&group).filter(|_| group != GroupId::ZERO);
-        placement.map(|placement| placement.freeze(survivors, self.epoch + 1)).is_some()
+        let placement = self
+            .groups
+            .get_mut(&group)
+            .filter(|_| group != GroupId::ZERO);
+        placement
+            .map(|placement| placement.freeze(survivors, self.epoch + 1))
+            .is_some()
     }
 
     fn replace_partition(
@@ -88,48 +99,87 @@ impl Map {
         pieces: Vec<Piece>,
         live: &[NodeId],
     ) -> Result<bool, Error> {
-        let position = self.partitions.iter().position(|partition| partition == old);
-        let is_known = |piece: &Piece| piece.group.is_none_or(|group| self.groups.contains_key(&group));
+        let position = self
+            .partitions
+            .iter()
+            .position(|partition| partition == old);
+        let is_known = |piece: &Piece| {
+            piece
+                .group
+                .is_none_or(|group| self.groups.contains_key(&group))
+        };
         let position = position.filter(|_| pieces.iter().all(is_known));
-        let position =
-            position.ok_or_else(|| Error::unavailable(format!("the partition {} has changed", old.span)))?;
+        let position = position
+            .ok_or_else(|| Error::unavailable(format!("the partition {} has changed", old.span)))?;
         self.check_group_ids(pieces.len())?;
-        let preferred: Vec<NodeId> = self.placement(old.group).iter().flat_map(|it| it.replicas()).collect();
+        let preferred: Vec<NodeId> = self
+            .placement(old.group)
+            .iter()
+            .flat_map(|it| it.replicas())
+            .collect();
         let mut entries = Vec::new();
         for Piece { span, group } in pieces {
             let group = group.unwrap_or_else(|| {
                 let hosts = self.choose_hosts(self.copies(), &preferred, live);
                 self.insert_group(Placement::new(&hosts, live, self.epoch + 1))
             });
-            entries.push(MapEntry { span, group, split: None });
+            entries.push(MapEntry {
+                span,
+                group,
+                split: None,
+            });
         }
         self.partitions.splice(position..=position, entries);
         Ok(true)
     }
 
     fn end_recovery(&mut self) -> Result<bool, Error> {
-        let splits = self.partitions.iter().filter_map(|partition| Some(partition.split.as_ref()?.group));
-        let named: BTreeSet<GroupId> = self.partitions.iter().map(|it| it.group).chain(splits).collect();
-        if !self.is_ready() || named.iter().any(|group| self.stage(*group) == Some(Stage::Frozen)) {
+        let splits = self
+            .partitions
+            .iter()
+            .filter_map(|partition| Some(partition.split.as_ref()?.group));
+        let named: BTreeSet<GroupId> = self
+            .partitions
+            .iter()
+            .map(|it| it.group)
+            .chain(splits)
+            .collect();
+        if !self.is_ready()
+            || named
+                .iter()
+                .any(|group| self.stage(*group) == Some(Stage::Frozen))
+        {
             return Err(Error::unavailable("a partition is not rebuilt yet"));
         }
-        self.groups.retain(|group, _| *group == GroupId::ZERO || named.contains(group));
+        self.groups
+            .retain(|group, _| *group == GroupId::ZERO || named.contains(group));
         Ok(self.advance(GroupId::ZERO, Stage::Recovering, Stage::Serving))
     }
 
     /// Returns the replication factor.
     fn copies(&self) -> usize {
         let partitions = self.groups().filter(|(group, _)| *group != GroupId::ZERO);
-        partitions.map(|(_, placement)| placement.hosts().len()).max().unwrap_or(1)
+        partitions
+            .map(|(_, placement)| placement.hosts().len())
+            .max()
+            .unwrap_or(1)
     }
 
     /// Returns `count` hosts: the `preferred` hosts that live, then other `live` hosts in rotation, then lost hosts. A lost host is a
     /// placeholder that keeps the replication factor in the map: draining it gives the group another replica.
     fn choose_hosts(&self, count: usize, preferred: &[NodeId], live: &[NodeId]) -> Vec<NodeId> {
         let mut hosts: Vec<NodeId> = self.hosts().collect();
-        let turn = (self.numbered as usize).checked_rem(hosts.len()).unwrap_or_default();
+        let turn = (self.numbered as usize)
+            .checked_rem(hosts.len())
+            .unwrap_or_default();
         hosts.rotate_left(turn);
-        hosts.sort_by_key(|host| (!live.contains(host), !preferred.contains(host), self.is_draining(*host)));
+        hosts.sort_by_key(|host| {
+            (
+                !live.contains(host),
+                !preferred.contains(host),
+                self.is_draining(*host),
+            )
+        });
         hosts.truncate(count);
         hosts
     }
@@ -145,32 +195,57 @@ impl Map {
         let (mut map, epoch) = (self.clone(), Self::first_epoch_of(self.generation() + 1));
         map.epoch = epoch;
         for (host, entry) in &mut map.hosts {
-            members.address(*host).into_iter().for_each(|address| address.clone_into(&mut entry.address));
+            members
+                .address(*host)
+                .into_iter()
+                .for_each(|address| address.clone_into(&mut entry.address));
         }
-        for (group, placement) in map.groups.iter_mut().filter(|(_, it)| it.stage != Stage::Frozen) {
+        for (group, placement) in map
+            .groups
+            .iter_mut()
+            .filter(|(_, it)| it.stage != Stage::Frozen)
+        {
             // The group may have received keys since, and may have moved.
             if placement.stage == Stage::Bootstrapping {
                 placement.stage = Stage::Opening;
             }
             placement.add_leaving(holders.get(group).map_or(&[], Vec::as_slice), epoch);
         }
-        for (group, holders) in holders.iter().filter(|(group, _)| !self.has_allocated(**group)) {
+        for (group, holders) in holders
+            .iter()
+            .filter(|(group, _)| !self.has_allocated(**group))
+        {
             if mutated("recovery/unknown-group-dropped") {
                 continue;
             }
-            let mut placement = Placement::new(&self.choose_hosts(self.copies(), holders, live), &[], epoch);
+            let mut placement =
+                Placement::new(&self.choose_hosts(self.copies(), holders, live), &[], epoch);
             placement.stage = Stage::Opening;
             placement.add_leaving(holders, epoch);
             map.groups.insert(*group, placement);
-            map.numbered = map.numbered.max(group.0.saturating_sub(Self::FIRST_GROUP.0).saturating_add(1));
+            map.numbered = map.numbered.max(
+                group
+                    .0
+                    .saturating_sub(Self::FIRST_GROUP.0)
+                    .saturating_add(1),
+            );
         }
         map.check_group_ids(SKIPPED_GROUPS as usize)?;
         map.numbered += SKIPPED_GROUPS;
-        let old_voters = self.placement(GroupId::ZERO).map_or(&[][..], Placement::hosts);
+        let old_voters = self
+            .placement(GroupId::ZERO)
+            .map_or(&[][..], Placement::hosts);
         let first = &live[..live.len().min(1)];
-        let others =
-            self.choose_hosts(usize::MAX, old_voters, live).into_iter().filter(|it| !first.contains(it));
-        let voters: Vec<NodeId> = first.iter().copied().chain(others).take(old_voters.len()).collect();
+        let others = self
+            .choose_hosts(usize::MAX, old_voters, live)
+            .into_iter()
+            .filter(|it| !first.contains(it));
+        let voters: Vec<NodeId> = first
+            .iter()
+            .copied()
+            .chain(others)
+            .take(old_voters.len())
+            .collect();
         let mut voters = Placement::new(&voters, first, epoch);
         voters.stage = Stage::Recovering;
         map.groups.insert(GroupId::ZERO, voters);

@@ -21,21 +21,38 @@ pub(super) struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Returns a cluster without a report: all hosts are up, and no zone or size is known.
     pub(super) fn of(map: &'a Map) -> Self {
-        let splitting = map.partitions().iter().filter(|it| it.split.is_some()).map(|it| it.group).collect();
-        Self { map, hosts: BTreeMap::new(), groups: BTreeMap::new(), sizes: BTreeMap::new(), splitting }
+        let splitting = map
+            .partitions()
+            .iter()
+            .filter(|it| it.split.is_some())
+            .map(|it| it.group)
+            .collect();
+        Self {
+            map,
+            hosts: BTreeMap::new(),
+            groups: BTreeMap::new(),
+            sizes: BTreeMap::new(),
+            splitting,
+        }
     }
 
     pub(super) fn new(map: &'a Map, report: &'a Report) -> Self {
         Self {
             hosts: report.hosts.iter().map(|host| (host.id, host)).collect(),
             groups: report.groups().map(|group| (group.id, group)).collect(),
-            sizes: report.partitions.iter().filter_map(|it| Some((it.group.id, it.bytes?))).collect(),
+            sizes: report
+                .partitions
+                .iter()
+                .filter_map(|it| Some((it.group.id, it.bytes?)))
+                .collect(),
             ..Self::of(map)
         }
     }
 
     pub(super) fn state(&self, host: NodeId) -> HostState {
-        self.hosts.get(&host).map_or(HostState::Up, |host| host.state)
+        self.hosts
+            .get(&host)
+            .map_or(HostState::Up, |host| host.state)
     }
 
     pub(super) fn is_active_and_up(&self, host: NodeId) -> bool {
@@ -60,18 +77,26 @@ impl<'a> Cluster<'a> {
 
     /// Returns a partition whose size is missing.
     pub(super) fn partition_without_size(&self) -> Option<GroupId> {
-        let mut groups = self.map.partitions().iter().map(|partition| partition.group);
+        let mut groups = self
+            .map
+            .partitions()
+            .iter()
+            .map(|partition| partition.group);
         groups.find(|group| !self.sizes.contains_key(group))
     }
 
     /// Returns true if the group serves, and no split or move is in progress in it.
     pub(super) fn is_idle(&self, group: GroupId) -> bool {
-        let is_settled = |placement: &Placement| placement.stage == Stage::Serving && placement.is_settled();
+        let is_settled =
+            |placement: &Placement| placement.stage == Stage::Serving && placement.is_settled();
         self.map.placement(group).is_some_and(is_settled) && !self.splitting.contains(&group)
     }
 
     /// Returns true if the group is idle and healthy.
     pub(super) fn is_stable(&self, group: GroupId) -> bool {
-        self.is_idle(group) && self.group(group).is_some_and(|group| group.health == GroupHealth::Healthy)
+        self.is_idle(group)
+            && self
+                .group(group)
+                .is_some_and(|group| group.health == GroupHealth::Healthy)
     }
 }

@@ -92,7 +92,9 @@ impl Decisions {
     pub(super) fn wait(&mut self, wait: Wait) {
         let is_same_kind = |known: &Wait| match (known, &wait) {
             (Wait::Limit(known), Wait::Limit(new)) => known == new,
-            (Wait::Backoff(known), Wait::Backoff(new)) => mem::discriminant(known) == mem::discriminant(new),
+            (Wait::Backoff(known), Wait::Backoff(new)) => {
+                mem::discriminant(known) == mem::discriminant(new)
+            }
             (known, new) => mem::discriminant(known) == mem::discriminant(new),
         };
         if !self.waits.iter().any(is_same_kind) {
@@ -108,7 +110,10 @@ impl fmt::Display for Action {
             Self::Split(group) => write!(f, "group {group} is split because of its size"),
             Self::Move(step) => step.fmt(f),
             Self::Transfer(Move { group, from, to }) => {
-                write!(f, "leadership of group {group} moves from host {from} to host {to}")
+                write!(
+                    f,
+                    "leadership of group {group} moves from host {from} to host {to}"
+                )
             }
         }
     }
@@ -118,14 +123,20 @@ impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Timeout { host, remaining } => {
-                write!(f, "host {host} is unreachable, and is replaced in {remaining:.0?} unless it returns")
+                write!(
+                    f,
+                    "host {host} is unreachable, and is replaced in {remaining:.0?} unless it returns"
+                )
             }
             Self::TooManyDead { dead, max } => write!(
                 f,
                 "no host is replaced, because {dead} hosts are unreachable and dead_hosts_max is {max}; start them, or drain them"
             ),
             Self::NoSpareHost(host) => {
-                write!(f, "host {host} is unreachable, but too few hosts are up to replace it; add a host")
+                write!(
+                    f,
+                    "host {host} is unreachable, but too few hosts are up to replace it; add a host"
+                )
             }
             Self::NoTarget { group, host } => write!(
                 f,
@@ -148,20 +159,36 @@ impl fmt::Display for Wait {
                 )
             }
             Self::SizeUnknown(group) => {
-                write!(f, "replicas are not balanced until group {group} reports its size")
+                write!(
+                    f,
+                    "replicas are not balanced until group {group} reports its size"
+                )
             }
             Self::SplitBlocked(group) => {
-                write!(f, "group {group} is too large, and is split once it is healthy and no replica moves")
+                write!(
+                    f,
+                    "group {group} is too large, and is split once it is healthy and no replica moves"
+                )
             }
-            Self::Recovery => {
-                f.write_str("nothing is planned during a recovery; if it was interrupted, run it again")
-            }
+            Self::Recovery => f.write_str(
+                "nothing is planned during a recovery; if it was interrupted, run it again",
+            ),
             Self::PartitionsMax => {
-                write!(f, "no range is split, because the limit is {} partitions", Map::PARTITIONS_MAX)
+                write!(
+                    f,
+                    "no range is split, because the limit is {} partitions",
+                    Map::PARTITIONS_MAX
+                )
             }
-            Self::Limit(option) => write!(f, "further work waits for a later round, because of {option}"),
+            Self::Limit(option) => write!(
+                f,
+                "further work waits for a later round, because of {option}"
+            ),
             Self::Backoff(Subject::Split(group)) => {
-                write!(f, "the split of group {group} has failed, and is retried after a backoff")
+                write!(
+                    f,
+                    "the split of group {group} has failed, and is retried after a backoff"
+                )
             }
             Self::Backoff(Subject::Transfer(group)) => {
                 write!(
@@ -170,7 +197,10 @@ impl fmt::Display for Wait {
                 )
             }
             Self::Backoff(Subject::Leader(host)) => {
-                write!(f, "host {host} did not keep its new leaders, and gets more after a backoff")
+                write!(
+                    f,
+                    "host {host} did not keep its new leaders, and gets more after a backoff"
+                )
             }
             Self::LatencyPlacement(host) => {
                 write!(

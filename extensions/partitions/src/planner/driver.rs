@@ -53,8 +53,15 @@ pub(crate) async fn run(router: Arc<Router>) {
 
 /// Returns true as soon as a recovery ends, and false at `deadline` or when the partitions stop.
 async fn has_recovery_ended(context: &HostContext, deadline: Time) -> bool {
-    matches!(context.map_where(deadline, Map::is_recovering).await, Ok(Some(_)))
-        && matches!(context.map_where(deadline, |map| !map.is_recovering()).await, Ok(Some(_)))
+    matches!(
+        context.map_where(deadline, Map::is_recovering).await,
+        Ok(Some(_))
+    ) && matches!(
+        context
+            .map_where(deadline, |map| !map.is_recovering())
+            .await,
+        Ok(Some(_))
+    )
 }
 
 /// The state of the planner during one leadership of the map.
@@ -68,7 +75,9 @@ struct Driver {
 impl Driver {
     async fn run_round(&mut self, router: &Router) {
         let (context, config) = (&*router.context, &router.context.config.planner);
-        let Ok((map, report)) = collect(router, config.needs_sizes()).await else { return };
+        let Ok((map, report)) = collect(router, config.needs_sizes()).await else {
+            return;
+        };
         self.history.observe(&report);
         let problems = Some(report.problems()).filter(|problems| !problems.is_empty());
         self.health_check = problems.map(|problems| {
@@ -76,26 +85,53 @@ impl Driver {
                 .map_replica()
                 .add_health_check(move |findings| findings.conditions.extend(problems.clone()))
         });
-        let Decisions { mut actions, waits, .. } = decide(&map, &report, &self.history, config);
+        let Decisions {
+            mut actions, waits, ..
+        } = decide(&map, &report, &self.history, config);
         self.status.waits = waits.iter().map(ToString::to_string).collect();
         // A deposed leader, or a leader with a stale map, must not act. An idle round omits the read, which would wake the map's group.
         if !actions.is_empty() {
-            let is_current = context.current_map().await.is_ok_and(|current| current.epoch() == map.epoch());
+            let is_current = context
+                .current_map()
+                .await
+                .is_ok_and(|current| current.epoch() == map.epoch());
             if !is_current || !context.leads(GroupId::ZERO) {
-                self.status.waits.push("the map has changed during the round, which is repeated".to_owned());
+                self.status
+                    .waits
+                    .push("the map has changed during the round, which is repeated".to_owned());
                 actions.clear();
             }
         }
-        self.status.actions = actions.iter().take(ACTIONS_SHOWN_MAX).map(ToString::to_string).collect();
+        self.status.actions = actions
+            .iter()
+            .take(ACTIONS_SHOWN_MAX)
+            .map(ToString::to_string)
+            .collect();
         if actions.len() > ACTIONS_SHOWN_MAX {
-            self.status.actions.push(format!("{} more actions", actions.len() - ACTIONS_SHOWN_MAX));
+            self.status.actions.push(format!(
+                "{} more actions",
+                actions.len() - ACTIONS_SHOWN_MAX
+            ));
         }
-        let outcomes = join_all(actions.iter().map(|action| execute(router, &map, &report, *action))).await;
-        actions.into_iter().zip(outcomes).for_each(|(action, outcome)| self.record(action, outcome));
+        let outcomes = join_all(
+            actions
+                .iter()
+                .map(|action| execute(router, &map, &report, *action)),
+        )
+        .await;
+        actions
+            .into_iter()
+            .zip(outcomes)
+            .for_each(|(action, outcome)| self.record(action, outcome));
     }
 
     fn record(&mut self, action: Action, outcome: Result<(), Error>) {
-        let (host, Self { history, status, .. }) = (self.status.host.0, self);
+        let (
+            host,
+            Self {
+                history, status, ..
+            },
+        ) = (self.status.host.0, self);
         if let Action::Transfer(transfer) = action {
             history.record_transfer(transfer);
         }
@@ -103,7 +139,10 @@ impl Driver {
             if let Action::Split(group) = action {
                 history.back_off(Subject::Split(group));
             }
-            tracing::debug!(host, "the planner's action \"{action}\" has failed: {error}");
+            tracing::debug!(
+                host,
+                "the planner's action \"{action}\" has failed: {error}"
+            );
             status.last_error = Some(format!("\"{action}\" has failed: {error}"));
             return;
         }
@@ -129,19 +168,35 @@ async fn execute(router: &Router, map: &Map, report: &Report, action: Action) ->
         Action::Move(step) => context.change(Change::Move(vec![step])).await,
         Action::Transfer(transfer) => transfer_leader(router, transfer.group, transfer.to).await,
         Action::Split(group) => {
-            let leader = report.groups().find(|it| it.id == group).and_then(|group| group.leader);
+            let leader = report
+                .groups()
+                .find(|it| it.id == group)
+                .and_then(|group| group.leader);
             let leader = leader.ok_or_else(|| Error::unavailable("the group has no leader"))?;
             let deadline = context.after(context.config.request_deadline);
             let at = router.call(leader, ChooseSplitKey(group), deadline).await?;
             let no_key = || Error::refused("the state machine names no split key inside the range");
             let range = map.partition_in(group).map(|partition| &partition.span);
-            let at = at.filter(|at| range.is_some_and(|range| range.cut(at).is_some())).ok_or_else(no_key)?;
+            let at = at
+                .filter(|at| range.is_some_and(|range| range.cut(at).is_some()))
+                .ok_or_else(no_key)?;
             let (latest, placement) = (context.latest.get(), map.placement(group));
-            if latest.placement(group) != placement || latest.partition_in(group) != map.partition_in(group) {
-                return Err(Error::unavailable("another split or move has begun in the group"));
+            if latest.placement(group) != placement
+                || latest.partition_in(group) != map.partition_in(group)
+            {
+                return Err(Error::unavailable(
+                    "another split or move has begun in the group",
+                ));
             }
-            let initial_members = placement.map(|placement| placement.hosts().to_vec()).unwrap_or_default();
-            context.change(Change::Split { at, initial_members }).await
+            let initial_members = placement
+                .map(|placement| placement.hosts().to_vec())
+                .unwrap_or_default();
+            context
+                .change(Change::Split {
+                    at,
+                    initial_members,
+                })
+                .await
         }
     }
 }

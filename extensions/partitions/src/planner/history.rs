@@ -50,10 +50,19 @@ impl History {
     /// Begins a round with its report.
     pub(super) fn observe(&mut self, report: &Report) {
         self.round += 1;
-        let unreachable = report.hosts.iter().filter(|host| host.state == HostState::Unreachable);
-        let since = |host| self.unreachable_since.get(&host).copied().unwrap_or(self.round);
+        let unreachable = report
+            .hosts
+            .iter()
+            .filter(|host| host.state == HostState::Unreachable);
+        let since = |host| {
+            self.unreachable_since
+                .get(&host)
+                .copied()
+                .unwrap_or(self.round)
+        };
         self.unreachable_since = unreachable.map(|host| (host.id, since(host.id))).collect();
-        self.backoffs.retain(|_, backoff| self.round < backoff.until + u64::from(BACKOFF_ROUNDS_MAX));
+        self.backoffs
+            .retain(|_, backoff| self.round < backoff.until + u64::from(BACKOFF_ROUNDS_MAX));
         if !self.transfers.is_empty() {
             self.check_transfers(report);
         }
@@ -62,7 +71,10 @@ impl History {
     /// Starts backoffs for the transfers that failed or did not last. A transfer pauses writes, so it must not be repeated in every round.
     /// A host with a slow disk or a skewed clock gives all its leaders away, so the host gets a backoff if most transfers to it did not last.
     fn check_transfers(&mut self, report: &Report) {
-        let leaders: BTreeMap<_, _> = report.groups().map(|group| (group.id, group.leader)).collect();
+        let leaders: BTreeMap<_, _> = report
+            .groups()
+            .map(|group| (group.id, group.leader))
+            .collect();
         let mut margins = BTreeMap::<NodeId, isize>::new();
         for Move { group, to, .. } in mem::take(&mut self.transfers) {
             let has_lasted = leaders.get(&group) == Some(&Some(to));
@@ -81,19 +93,33 @@ impl History {
     }
 
     pub(super) fn back_off(&mut self, subject: Subject) {
-        let previous = self.backoffs.get(&subject).map_or(0, |latest| latest.rounds);
+        let previous = self
+            .backoffs
+            .get(&subject)
+            .map_or(0, |latest| latest.rounds);
         let rounds = BACKOFF.after(previous);
-        self.backoffs.insert(subject, LatestBackoff { rounds, until: self.round + u64::from(rounds) });
+        self.backoffs.insert(
+            subject,
+            LatestBackoff {
+                rounds,
+                until: self.round + u64::from(rounds),
+            },
+        );
     }
 
     pub(super) fn is_backing_off(&self, subject: Subject) -> bool {
-        self.backoffs.get(&subject).is_some_and(|backoff| self.round < backoff.until)
+        self.backoffs
+            .get(&subject)
+            .is_some_and(|backoff| self.round < backoff.until)
     }
 
     /// Returns the number of rounds that have passed since the host was first found unreachable. Rounds are counted instead of time, so that
     /// a pause of the planner's own process does not count.
     pub(super) fn unreachable_rounds(&self, host: NodeId) -> u32 {
-        let rounds = self.unreachable_since.get(&host).map_or(0, |since| self.round - since);
+        let rounds = self
+            .unreachable_since
+            .get(&host)
+            .map_or(0, |since| self.round - since);
         u32::try_from(rounds).unwrap_or(u32::MAX)
     }
 }

@@ -16,25 +16,54 @@ use crate::report::{GroupReport, HostState, ReplicaReport, ReplicaRole};
 pub(super) const LAG_ENTRIES_MAX: u64 = 128;
 
 /// Plans up to `transfers_max` transfers. The host with the most leaders goes first, after the draining hosts. Each group is examined once.
-pub(super) fn balance(cluster: &Cluster, history: &History, transfers_max: usize, decisions: &mut Decisions) {
+pub(super) fn balance(
+    cluster: &Cluster,
+    history: &History,
+    transfers_max: usize,
+    decisions: &mut Decisions,
+) {
     let mut led = BTreeMap::<NodeId, Vec<&GroupReport>>::new();
-    for group in cluster.map.partitions().iter().rev().filter_map(|partition| cluster.group(partition.group))
+    for group in cluster
+        .map
+        .partitions()
+        .iter()
+        .rev()
+        .filter_map(|partition| cluster.group(partition.group))
     {
-        group.leader.into_iter().for_each(|leader| led.entry(leader).or_default().push(group));
+        group
+            .leader
+            .into_iter()
+            .for_each(|leader| led.entry(leader).or_default().push(group));
     }
-    let counts = led.iter().map(|(host, groups)| (*host, groups.len())).collect();
-    let mut balancer = Balancer { cluster, history, counts, decisions };
-    let sources = led.keys().filter(|host| cluster.state(**host) == HostState::Up);
+    let counts = led
+        .iter()
+        .map(|(host, groups)| (*host, groups.len()))
+        .collect();
+    let mut balancer = Balancer {
+        cluster,
+        history,
+        counts,
+        decisions,
+    };
+    let sources = led
+        .keys()
+        .filter(|host| cluster.state(**host) == HostState::Up);
     let mut queue: BTreeSet<_> = sources.map(|host| balancer.position(*host)).collect();
     let mut transfers = 0;
     while let Some((.., from)) = queue.pop_first() {
-        let Some(group) = led.get_mut(&from).and_then(Vec::pop) else { continue };
+        let Some(group) = led.get_mut(&from).and_then(Vec::pop) else {
+            continue;
+        };
         if let Some(to) = balancer.successor(group, from) {
             if transfers == transfers_max {
                 return balancer.decisions.wait(Wait::Limit("transfers_max"));
             }
             transfers += 1;
-            balancer.decisions.act(Action::Transfer(Move { group: group.id, from, to }));
+            balancer.decisions.act(Action::Transfer(Move {
+                group: group.id,
+                from,
+                to,
+            }));
             let is_queued = queue.remove(&balancer.position(to));
             balancer.counts.entry(from).and_modify(|count| *count -= 1);
             *balancer.counts.entry(to).or_default() += 1;
@@ -59,7 +88,11 @@ impl Balancer<'_> {
 
     /// Returns the host's position in the queue of sources.
     fn position(&self, host: NodeId) -> (bool, Reverse<usize>, NodeId) {
-        (!self.cluster.map.is_draining(host), Reverse(self.count(host)), host)
+        (
+            !self.cluster.map.is_draining(host),
+            Reverse(self.count(host)),
+            host,
+        )
     }
 
     /// Returns the follower that should lead `group` instead of `from`, if any.
@@ -68,14 +101,22 @@ impl Balancer<'_> {
         if !cluster.is_idle(group.id) || self.decisions.has_action_for(group.id) {
             return None;
         }
-        let voters =
-            group.replicas.iter().filter(|it| it.is_voter && cluster.state(it.host) == HostState::Up);
-        if let Some(voter) = voters.clone().find(|voter| cluster.leader_rank(voter.host).is_none()) {
+        let voters = group
+            .replicas
+            .iter()
+            .filter(|it| it.is_voter && cluster.state(it.host) == HostState::Up);
+        if let Some(voter) = voters
+            .clone()
+            .find(|voter| cluster.leader_rank(voter.host).is_none())
+        {
             self.decisions.wait(Wait::LatencyPlacement(voter.host));
             return None;
         }
         // Leader placement would revert a transfer to a lower rank.
-        let top_rank = voters.clone().filter_map(|voter| cluster.leader_rank(voter.host)).max();
+        let top_rank = voters
+            .clone()
+            .filter_map(|voter| cluster.leader_rank(voter.host))
+            .max();
         let mut gap = 2;
         if mutated("planner/leaders-exchanged") {
             gap = 1;
@@ -83,7 +124,8 @@ impl Balancer<'_> {
         let is_candidate = |voter: &&ReplicaReport| {
             let mut has_top_rank = cluster.leader_rank(voter.host) == top_rank;
             has_top_rank |= mutated("planner/rank-ignored");
-            let is_better = cluster.map.is_draining(from) || self.count(voter.host) + gap <= self.count(from);
+            let is_better =
+                cluster.map.is_draining(from) || self.count(voter.host) + gap <= self.count(from);
             has_top_rank && is_better && is_ready(voter) && !cluster.map.is_draining(voter.host)
         };
         let is_backing_off = |host: &NodeId| history.is_backing_off(Subject::Leader(*host));
@@ -99,5 +141,6 @@ impl Balancer<'_> {
 }
 
 fn is_ready(voter: &ReplicaReport) -> bool {
-    voter.role == ReplicaRole::Follower && voter.lag_entries.is_some_and(|lag| lag <= LAG_ENTRIES_MAX)
+    voter.role == ReplicaRole::Follower
+        && voter.lag_entries.is_some_and(|lag| lag <= LAG_ENTRIES_MAX)
 }

@@ -62,23 +62,42 @@ fn replace_dead_hosts(
     config: &PlannerConfig,
     decisions: &mut Decisions,
 ) {
-    let (Some(timeout), map) = (config.replace_after, cluster.map) else { return };
+    let (Some(timeout), map) = (config.replace_after, cluster.map) else {
+        return;
+    };
     // A host that has been replaced no longer counts as dead, even if no operator has removed it yet.
-    let is_replaced = |host| map.is_draining(host) && !map.groups().any(|(_, it)| it.has_replica_on(host));
-    let unreachable = map.hosts().filter(|host| cluster.state(*host) == HostState::Unreachable);
+    let is_replaced =
+        |host| map.is_draining(host) && !map.groups().any(|(_, it)| it.has_replica_on(host));
+    let unreachable = map
+        .hosts()
+        .filter(|host| cluster.state(*host) == HostState::Unreachable);
     let dead: Vec<NodeId> = unreachable.filter(|host| !is_replaced(*host)).collect();
-    let copies = map.groups().map(|(_, placement)| placement.hosts().len()).max().unwrap_or_default();
-    let has_spare = map.hosts().filter(|host| cluster.is_active_and_up(*host)).count() >= copies;
+    let copies = map
+        .groups()
+        .map(|(_, placement)| placement.hosts().len())
+        .max()
+        .unwrap_or_default();
+    let has_spare = map
+        .hosts()
+        .filter(|host| cluster.is_active_and_up(*host))
+        .count()
+        >= copies;
     let mut are_too_many = dead.len() > config.dead_hosts_max;
     are_too_many &= !mutated("planner/all-dead-hosts-replaced");
     for &host in dead.iter().filter(|host| !map.is_draining(**host)) {
-        let mut remaining =
-            timeout.saturating_sub(config.interval.saturating_mul(history.unreachable_rounds(host)));
+        let mut remaining = timeout.saturating_sub(
+            config
+                .interval
+                .saturating_mul(history.unreachable_rounds(host)),
+        );
         if mutated("planner/host-replaced-at-once") {
             remaining = std::time::Duration::ZERO;
         }
         if are_too_many {
-            decisions.wait(Wait::TooManyDead { dead: dead.len(), max: config.dead_hosts_max });
+            decisions.wait(Wait::TooManyDead {
+                dead: dead.len(),
+                max: config.dead_hosts_max,
+            });
         } else if !has_spare {
             decisions.wait(Wait::NoSpareHost(host));
         } else if remaining.is_zero() {
@@ -97,11 +116,18 @@ fn split_large_ranges(
     decisions: &mut Decisions,
 ) {
     let partitions = cluster.map.partitions();
-    let in_progress = partitions.iter().filter(|partition| partition.split.is_some()).count();
-    let ranges = partitions.iter().filter(|it| it.span.range().is_some() && it.split.is_none());
-    let sizes = ranges.filter_map(|range| Some((Reverse(cluster.bytes(range.group)?), range.group)));
-    let mut large: Vec<(Reverse<u64>, GroupId)> =
-        sizes.filter(|(size, _)| size.0 > config.range_bytes_max).collect();
+    let in_progress = partitions
+        .iter()
+        .filter(|partition| partition.split.is_some())
+        .count();
+    let ranges = partitions
+        .iter()
+        .filter(|it| it.span.range().is_some() && it.split.is_none());
+    let sizes =
+        ranges.filter_map(|range| Some((Reverse(cluster.bytes(range.group)?), range.group)));
+    let mut large: Vec<(Reverse<u64>, GroupId)> = sizes
+        .filter(|(size, _)| size.0 > config.range_bytes_max)
+        .collect();
     large.sort_unstable();
     let mut splits = in_progress;
     for (_, group) in large {
@@ -125,19 +151,25 @@ fn split_large_ranges(
 /// Empties the draining hosts. With `balance_replicas`, also spreads replicas over zones and balances the hosts.
 fn move_replicas(cluster: &Cluster, config: &PlannerConfig, decisions: &mut Decisions) {
     let map = cluster.map;
-    let mut in_progress = map.groups().filter(|(_, placement)| !placement.is_settled()).count();
+    let mut in_progress = map
+        .groups()
+        .filter(|(_, placement)| !placement.is_settled())
+        .count();
     if mutated("planner/moves-in-progress-ignored") {
         in_progress = 0;
     }
-    let scope = Scope::Round { moves: config.moves_max.saturating_sub(in_progress) };
+    let scope = Scope::Round {
+        moves: config.moves_max.saturating_sub(in_progress),
+    };
     let mut draft = Draft::new(cluster, scope, decisions);
     draft.drain();
     if !config.balance_replicas {
         return;
     }
     // A host that restarts must not cause moves, which its return would revert.
-    if let Some(host) =
-        map.hosts().find(|host| !map.is_draining(*host) && cluster.state(*host) != HostState::Up)
+    if let Some(host) = map
+        .hosts()
+        .find(|host| !map.is_draining(*host) && cluster.state(*host) != HostState::Up)
     {
         return decisions.wait(Wait::HostNotUp(host));
     }

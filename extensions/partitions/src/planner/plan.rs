@@ -39,27 +39,46 @@ impl Plan {
 
     fn for_cluster(cluster: &Cluster) -> Self {
         let (map, mut decisions) = (cluster.map, Decisions::default());
-        let excluded =
-            map.hosts().find(|it| !map.is_draining(*it) && cluster.state(*it) == HostState::Unreachable);
-        excluded.into_iter().for_each(|host| decisions.wait(Wait::HostExcluded(host)));
+        let excluded = map
+            .hosts()
+            .find(|it| !map.is_draining(*it) && cluster.state(*it) == HostState::Unreachable);
+        excluded
+            .into_iter()
+            .for_each(|host| decisions.wait(Wait::HostExcluded(host)));
         let mut draft = Draft::new(cluster, Scope::Complete, &mut decisions);
         draft.drain();
         draft.spread();
         draft.balance();
-        let (mut moves, mut counts) =
-            (Vec::new(), map.hosts().map(|host| (host, (0, 0))).collect::<BTreeMap<_, _>>());
+        let (mut moves, mut counts) = (
+            Vec::new(),
+            map.hosts()
+                .map(|host| (host, (0, 0)))
+                .collect::<BTreeMap<_, _>>(),
+        );
         // Derive the moves from the difference, so that a replica that the draft moved twice is moved once.
         for ((group, placement), after) in map.groups().zip(draft.hosts.into_values()) {
             let before = placement.hosts();
             let sources = before.iter().copied().filter(|host| !after.contains(host));
             let targets = after.iter().copied().filter(|host| !before.contains(host));
-            moves.extend(sources.zip(targets).map(|(from, to)| Move { group, from, to }));
+            moves.extend(
+                sources
+                    .zip(targets)
+                    .map(|(from, to)| Move { group, from, to }),
+            );
             if group != GroupId::ZERO {
-                before.iter().for_each(|host| counts.entry(*host).or_default().0 += 1);
-                after.iter().for_each(|host| counts.entry(*host).or_default().1 += 1);
+                before
+                    .iter()
+                    .for_each(|host| counts.entry(*host).or_default().0 += 1);
+                after
+                    .iter()
+                    .for_each(|host| counts.entry(*host).or_default().1 += 1);
             }
         }
-        Self { moves, counts, waits: decisions.waits.iter().map(Wait::to_string).collect() }
+        Self {
+            moves,
+            counts,
+            waits: decisions.waits.iter().map(Wait::to_string).collect(),
+        }
     }
 
     /// Returns the moves, sorted by group. Empty if the hosts are balanced.
@@ -71,7 +90,9 @@ impl Plan {
 /// Formats a line for each move. A precision, as in `{plan:.50}`, limits the number of these lines.
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.waits.iter().try_for_each(|wait| writeln!(f, "{wait}"))?;
+        self.waits
+            .iter()
+            .try_for_each(|wait| writeln!(f, "{wait}"))?;
         if self.moves.is_empty() {
             return f.write_str(if self.waits.is_empty() {
                 "nothing has to move"
@@ -80,12 +101,20 @@ impl fmt::Display for Plan {
             });
         }
         let shown = f.precision().unwrap_or(usize::MAX);
-        self.moves.iter().take(shown).try_for_each(|step| writeln!(f, "{step}"))?;
+        self.moves
+            .iter()
+            .take(shown)
+            .try_for_each(|step| writeln!(f, "{step}"))?;
         if self.moves.len() > shown {
             writeln!(f, "and {} more moves", self.moves.len() - shown)?;
         }
-        let count =
-            |(host, (before, after)): (&NodeId, &(usize, usize))| format!("host {host} {before} -> {after}");
-        write!(f, "replicas: {}", self.counts.iter().map(count).collect::<Vec<_>>().join(", "))
+        let count = |(host, (before, after)): (&NodeId, &(usize, usize))| {
+            format!("host {host} {before} -> {after}")
+        };
+        write!(
+            f,
+            "replicas: {}",
+            self.counts.iter().map(count).collect::<Vec<_>>().join(", ")
+        )
     }
 }

@@ -23,19 +23,30 @@ impl Procedure for TakeLeadership {
             return Ok(());
         }
         if group == GroupId::ZERO {
-            return Ok(context.map_replica().transfer_leadership(Some(context.id)).await?);
+            return Ok(context
+                .map_replica()
+                .transfer_leadership(Some(context.id))
+                .await?);
         }
-        let replica = context.replica(group).ok_or_else(|| no_replica(context.id, group))?;
+        let replica = context
+            .replica(group)
+            .ok_or_else(|| no_replica(context.id, group))?;
         Ok(replica.transfer_leadership(Some(context.id)).await?)
     }
 }
 
 /// Transfers the leadership of `group` to the host `to`.
-pub(crate) async fn transfer_leader(router: &Router, group: GroupId, to: NodeId) -> Result<(), Error> {
+pub(crate) async fn transfer_leader(
+    router: &Router,
+    group: GroupId,
+    to: NodeId,
+) -> Result<(), Error> {
     let context = &*router.context;
     let deadline = context.after(context.config.request_deadline);
     match router.call(to, TakeLeadership(group), deadline).await {
-        Err(Error::Unavailable { reason }) if context.clock.now() >= deadline => Err(Error::unknown(reason)),
+        Err(Error::Unavailable { reason }) if context.clock.now() >= deadline => {
+            Err(Error::unknown(reason))
+        }
         outcome => outcome,
     }
 }
@@ -51,11 +62,15 @@ impl Procedure for ChooseSplitKey {
 
     async fn serve(self, router: &Router) -> Result<Option<Key>, Error> {
         let (context, Self(group)) = (&*router.context, self);
-        let replica = context.replica(group).ok_or_else(|| no_replica(context.id, group))?;
+        let replica = context
+            .replica(group)
+            .ok_or_else(|| no_replica(context.id, group))?;
         replica.split_key().await
     }
 }
 
 fn no_replica(host: NodeId, group: GroupId) -> Error {
-    Error::refused(format!("host {host} has no replica of group {group}; choose a host of that group"))
+    Error::refused(format!(
+        "host {host} has no replica of group {group}; choose a host of that group"
+    ))
 }

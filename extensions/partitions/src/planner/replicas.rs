@@ -49,16 +49,36 @@ pub(super) struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub(super) fn new(cluster: &'a Cluster<'a>, scope: Scope, decisions: &'a mut Decisions) -> Self {
-        let hosts =
-            cluster.map.groups().map(|(group, placement)| (group, placement.hosts().to_vec())).collect();
-        let mut draft =
-            Self { cluster, scope, decisions, hosts, loads: BTreeMap::new(), targets: BTreeMap::new() };
+    pub(super) fn new(
+        cluster: &'a Cluster<'a>,
+        scope: Scope,
+        decisions: &'a mut Decisions,
+    ) -> Self {
+        let hosts = cluster
+            .map
+            .groups()
+            .map(|(group, placement)| (group, placement.hosts().to_vec()))
+            .collect();
+        let mut draft = Self {
+            cluster,
+            scope,
+            decisions,
+            hosts,
+            loads: BTreeMap::new(),
+            targets: BTreeMap::new(),
+        };
         for (group, placement) in cluster.map.groups() {
             let weight = draft.weight(group);
-            placement.hosts().iter().for_each(|host| *draft.loads.entry(*host).or_default() += weight);
+            placement
+                .hosts()
+                .iter()
+                .for_each(|host| *draft.loads.entry(*host).or_default() += weight);
         }
-        for host in cluster.map.hosts().filter(|host| !cluster.map.is_draining(*host)) {
+        for host in cluster
+            .map
+            .hosts()
+            .filter(|host| !cluster.map.is_draining(*host))
+        {
             let mut is_target = match cluster.state(host) {
                 HostState::Up => true,
                 HostState::NoStatistics => scope == Scope::Complete,
@@ -66,7 +86,11 @@ impl<'a> Draft<'a> {
             };
             is_target |= mutated("planner/dead-host-gets-replicas");
             let entry = (draft.load(host), host);
-            draft.targets.entry(cluster.zone(host)).or_default().extend(is_target.then_some(entry));
+            draft
+                .targets
+                .entry(cluster.zone(host))
+                .or_default()
+                .extend(is_target.then_some(entry));
         }
         draft
     }
@@ -74,15 +98,23 @@ impl<'a> Draft<'a> {
     /// Moves replicas off the draining hosts. The unreachable hosts go first, because their groups lack a copy.
     pub(super) fn drain(&mut self) {
         let cluster = self.cluster;
-        let replicas =
-            cluster.map.groups().flat_map(|(group, it)| it.hosts().iter().map(move |host| (*host, group)));
-        let mut replicas: Vec<_> = replicas.filter(|(host, _)| cluster.map.is_draining(*host)).collect();
+        let replicas = cluster
+            .map
+            .groups()
+            .flat_map(|(group, it)| it.hosts().iter().map(move |host| (*host, group)));
+        let mut replicas: Vec<_> = replicas
+            .filter(|(host, _)| cluster.map.is_draining(*host))
+            .collect();
         replicas.sort_by_key(|(host, _)| cluster.state(*host) != HostState::Unreachable);
         for (host, group) in replicas {
             if !self.may_drain(group, host) {
                 self.decisions.wait(Wait::DrainBlocked { group, host });
             } else if let Some(target) = self.best_target(group, host) {
-                self.try_move(Move { group, from: host, to: target.host });
+                self.try_move(Move {
+                    group,
+                    from: host,
+                    to: target.host,
+                });
             } else {
                 self.decisions.wait(Wait::NoTarget { group, host });
             }
@@ -108,7 +140,12 @@ impl<'a> Draft<'a> {
         let bytes = |(group, hosts): (&GroupId, &Vec<NodeId>)| {
             u128::from(self.cluster.bytes(*group).unwrap_or_default()) * hosts.len() as u128
         };
-        let targets = self.targets.values().map(BTreeSet::len).sum::<usize>().max(1);
+        let targets = self
+            .targets
+            .values()
+            .map(BTreeSet::len)
+            .sum::<usize>()
+            .max(1);
         let tolerance =
             self.hosts.iter().map(bytes).sum::<u128>() / targets as u128 * TOLERANCE_PERCENT / 100;
         while self.balance_once(tolerance) {}
@@ -118,16 +155,30 @@ impl<'a> Draft<'a> {
     /// further pass may find more moves.
     fn balance_once(&mut self, tolerance: u128) -> bool {
         let mut replicas = BTreeMap::<NodeId, Vec<(u128, Reverse<GroupId>)>>::new();
-        for (group, hosts) in self.hosts.iter().filter(|(group, _)| **group != GroupId::ZERO) {
+        for (group, hosts) in self
+            .hosts
+            .iter()
+            .filter(|(group, _)| **group != GroupId::ZERO)
+        {
             let replica = (self.weight(*group), Reverse(*group));
-            hosts.iter().for_each(|host| replicas.entry(*host).or_default().push(replica));
+            hosts
+                .iter()
+                .for_each(|host| replicas.entry(*host).or_default().push(replica));
         }
-        replicas.values_mut().for_each(|replicas| replicas.sort_unstable());
-        let mut queue: BTreeSet<_> =
-            self.targets.values().flatten().map(|&(load, host)| (Reverse(load), host)).collect();
+        replicas
+            .values_mut()
+            .for_each(|replicas| replicas.sort_unstable());
+        let mut queue: BTreeSet<_> = self
+            .targets
+            .values()
+            .flatten()
+            .map(|&(load, host)| (Reverse(load), host))
+            .collect();
         let mut has_moved = false;
         while let Some((_, from)) = queue.pop_first() {
-            let Some((_, Reverse(group))) = replicas.get_mut(&from).and_then(Vec::pop) else { continue };
+            let Some((_, Reverse(group))) = replicas.get_mut(&from).and_then(Vec::pop) else {
+                continue;
+            };
             if let Some(to) = self.balancing_target(group, from, tolerance) {
                 let is_queued = queue.remove(&(Reverse(self.load(to)), to));
                 if !self.try_move(Move { group, from, to }) {
@@ -142,8 +193,11 @@ impl<'a> Draft<'a> {
     }
 
     fn balancing_target(&self, group: GroupId, from: NodeId, tolerance: u128) -> Option<NodeId> {
-        let target = self.best_target(group, from).filter(|_| self.may_optimize(group))?;
-        let mut keeps_spread = target.neighbors <= self.neighbors(group, from, self.cluster.zone(from));
+        let target = self
+            .best_target(group, from)
+            .filter(|_| self.may_optimize(group))?;
+        let mut keeps_spread =
+            target.neighbors <= self.neighbors(group, from, self.cluster.zone(from));
         keeps_spread |= mutated("planner/zones-ignored");
         let mut is_gain = target.load + self.weight(group) + tolerance < self.load(from);
         if mutated("planner/replicas-exchanged") {
@@ -155,34 +209,67 @@ impl<'a> Draft<'a> {
     /// Returns the move that lowers the number of the group's replicas in a zone the most, if any move does.
     fn spreading_move(&self, group: GroupId) -> Option<Move> {
         let neighbors = |host: NodeId| self.neighbors(group, host, self.cluster.zone(host));
-        let from =
-            self.hosts_of(group).iter().copied().max_by_key(|host| (neighbors(*host), self.load(*host)))?;
-        let target = self.best_target(group, from).filter(|target| target.neighbors < neighbors(from))?;
-        self.may_optimize(group).then_some(Move { group, from, to: target.host })
+        let from = self
+            .hosts_of(group)
+            .iter()
+            .copied()
+            .max_by_key(|host| (neighbors(*host), self.load(*host)))?;
+        let target = self
+            .best_target(group, from)
+            .filter(|target| target.neighbors < neighbors(from))?;
+        self.may_optimize(group).then_some(Move {
+            group,
+            from,
+            to: target.host,
+        })
     }
 
     /// Returns the best host for the replica that `from` has: in a zone with the fewest other replicas, and with the lowest load.
     fn best_target(&self, group: GroupId, from: NodeId) -> Option<Target> {
         let best_in_zone = |zone: Option<&str>, hosts: &BTreeSet<(u128, NodeId)>| {
-            let &(load, host) = hosts.iter().find(|(_, host)| !self.hosts_of(group).contains(host))?;
-            Some(Target { neighbors: self.neighbors(group, from, zone), load, host })
+            let &(load, host) = hosts
+                .iter()
+                .find(|(_, host)| !self.hosts_of(group).contains(host))?;
+            Some(Target {
+                neighbors: self.neighbors(group, from, zone),
+                load,
+                host,
+            })
         };
-        self.targets.iter().filter_map(|(zone, hosts)| best_in_zone(*zone, hosts)).min()
+        self.targets
+            .iter()
+            .filter_map(|(zone, hosts)| best_in_zone(*zone, hosts))
+            .min()
     }
 
     /// Returns the number of the group's replicas in `zone`, without the replica on `except`.
     fn neighbors(&self, group: GroupId, except: NodeId, zone: Option<&str>) -> usize {
-        let others = self.hosts_of(group).iter().filter(|host| zone.is_some() && **host != except);
-        others.filter(|host| self.cluster.zone(**host) == zone).count()
+        let others = self
+            .hosts_of(group)
+            .iter()
+            .filter(|host| zone.is_some() && **host != except);
+        others
+            .filter(|host| self.cluster.zone(**host) == zone)
+            .count()
     }
 
     fn may_drain(&self, group: GroupId, host: NodeId) -> bool {
-        let placement = self.cluster.map.placement(group).filter(|it| it.stage != Stage::Bootstrapping);
-        let Some(placement) = placement else { return false };
+        let placement = self
+            .cluster
+            .map
+            .placement(group)
+            .filter(|it| it.stage != Stage::Bootstrapping);
+        let Some(placement) = placement else {
+            return false;
+        };
         // A move to a dead host never completes, so it is redirected.
         let is_free = placement.is_settled() || placement.joining().contains(&host);
-        let has_leader = self.cluster.group(group).is_some_and(|group| group.leader.is_some());
-        self.scope == Scope::Complete || (is_free && has_leader && !self.decisions.has_action_for(group))
+        let has_leader = self
+            .cluster
+            .group(group)
+            .is_some_and(|group| group.leader.is_some());
+        self.scope == Scope::Complete
+            || (is_free && has_leader && !self.decisions.has_action_for(group))
     }
 
     /// Returns true if the group may move a replica for the spread or the balance.
@@ -202,7 +289,11 @@ impl<'a> Draft<'a> {
     fn try_move(&mut self, step: Move) -> bool {
         let Move { group, from, to } = step;
         if let Scope::Round { moves } = &mut self.scope
-            && self.cluster.map.placement(group).is_some_and(Placement::is_settled)
+            && self
+                .cluster
+                .map
+                .placement(group)
+                .is_some_and(Placement::is_settled)
         {
             let Some(rest) = moves.checked_sub(1) else {
                 self.decisions.wait(Wait::Limit("moves_max"));
@@ -241,7 +332,15 @@ impl<'a> Draft<'a> {
 
     /// Returns the weight of a replica of `group`. A vote on the map weighs nothing, because every host has a replica of the map.
     fn weight(&self, group: GroupId) -> u128 {
-        let bytes = self.cluster.bytes(group).unwrap_or_default().max(WEIGHT_BYTES_MIN);
-        if group == GroupId::ZERO { 0 } else { bytes.into() }
+        let bytes = self
+            .cluster
+            .bytes(group)
+            .unwrap_or_default()
+            .max(WEIGHT_BYTES_MIN);
+        if group == GroupId::ZERO {
+            0
+        } else {
+            bytes.into()
+        }
     }
 }

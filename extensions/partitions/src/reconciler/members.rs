@@ -27,24 +27,57 @@ pub(super) enum MemberStep {
 
 /// Returns the possible next changes, the most urgent first. Empty if the membership matches the map.
 pub(super) fn steps(map: &Map, group: GroupId, members: &Membership) -> Vec<MemberStep> {
-    let Some(voters) = map.placement(group).map(Placement::hosts) else { return Vec::new() };
-    let wanted: Vec<NodeId> = if group == GroupId::ZERO { map.hosts().collect() } else { voters.to_vec() };
-    let unwanted = members.learners().iter().filter(|learner| !wanted.contains(learner));
+    let Some(voters) = map.placement(group).map(Placement::hosts) else {
+        return Vec::new();
+    };
+    let wanted: Vec<NodeId> = if group == GroupId::ZERO {
+        map.hosts().collect()
+    } else {
+        voters.to_vec()
+    };
+    let unwanted = members
+        .learners()
+        .iter()
+        .filter(|learner| !wanted.contains(learner));
     let mut steps: Vec<MemberStep> = unwanted.copied().map(MemberStep::Remove).collect();
-    let learning = voters.iter().filter(|host| members.learners().contains(host));
+    let learning = voters
+        .iter()
+        .filter(|host| members.learners().contains(host));
     steps.extend(learning.copied().map(MemberStep::Promote));
-    steps.extend(wanted.iter().copied().filter(|host| !members.contains(*host)).map(MemberStep::Add));
+    steps.extend(
+        wanted
+            .iter()
+            .copied()
+            .filter(|host| !members.contains(*host))
+            .map(MemberStep::Add),
+    );
     if voters.iter().all(|host| members.is_voter(*host)) {
-        let leaves =
-            |host| if wanted.contains(&host) { MemberStep::Demote(host) } else { MemberStep::Remove(host) };
-        steps.extend(members.voters().iter().copied().filter(|voter| !voters.contains(voter)).map(leaves));
+        let leaves = |host| {
+            if wanted.contains(&host) {
+                MemberStep::Demote(host)
+            } else {
+                MemberStep::Remove(host)
+            }
+        };
+        steps.extend(
+            members
+                .voters()
+                .iter()
+                .copied()
+                .filter(|voter| !voters.contains(voter))
+                .map(leaves),
+        );
     }
     steps
 }
 
 /// Changes the membership until it matches the map. Both are read again before each change, so a paused leader makes at most one stale
 /// change, which the reconciler's next periodic audit reverts.
-pub(super) async fn reconcile(context: &HostContext, group: GroupId, replica: &AnyNode) -> Result<(), Error> {
+pub(super) async fn reconcile(
+    context: &HostContext,
+    group: GroupId,
+    replica: &AnyNode,
+) -> Result<(), Error> {
     while context.leads(group) {
         let map = context.current_map().await?;
         let members = replica.members().await?;
@@ -54,7 +87,9 @@ pub(super) async fn reconcile(context: &HostContext, group: GroupId, replica: &A
             && members.members().count() == 1
             && replica.upgrade().agreed.machine < UPGRADED_VERSION
         {
-            return Err(Error::unavailable("the recovered map has not agreed on its version yet"));
+            return Err(Error::unavailable(
+                "the recovered map has not agreed on its version yet",
+            ));
         }
         if members.is_joint() {
             return Err(Error::unavailable("a membership change is in progress"));
@@ -62,7 +97,9 @@ pub(super) async fn reconcile(context: &HostContext, group: GroupId, replica: &A
         if let Some(host) =
             member_with_lost_log(context, group, &members, &replica.status().refused_stores).await
         {
-            tracing::warn!("host {host} has lost its log of group {group}; it is removed, and added again");
+            tracing::warn!(
+                "host {host} has lost its log of group {group}; it is removed, and added again"
+            );
             replica.remove(host).await?;
             continue;
         }
@@ -70,27 +107,53 @@ pub(super) async fn reconcile(context: &HostContext, group: GroupId, replica: &A
         if mutated("reconciler/settled-at-once") {
             steps.clear();
         }
-        let Some(placement) = map.placement(group) else { return Ok(()) };
+        let Some(placement) = map.placement(group) else {
+            return Ok(());
+        };
         let epoch = placement.epoch;
         if steps.is_empty() && placement.is_settled() {
             return Ok(());
         }
         if steps.is_empty() {
-            return report(context, group, replica, &members, Change::Settled { group, epoch }).await;
+            return report(
+                context,
+                group,
+                replica,
+                &members,
+                Change::Settled { group, epoch },
+            )
+            .await;
         }
         // A lost host must be removable while the group still waits for the replacement of another lost host.
         let has_left = |host: &&NodeId| {
-            if group == GroupId::ZERO { !members.is_voter(**host) } else { !members.contains(**host) }
+            if group == GroupId::ZERO {
+                !members.is_voter(**host)
+            } else {
+                !members.contains(**host)
+            }
         };
-        if let Some(&host) = placement.leaving().iter().find(has_left).filter(|_| context.is_upgraded()) {
-            report(context, group, replica, &members, Change::Left { group, epoch, host }).await?;
+        if let Some(&host) = placement
+            .leaving()
+            .iter()
+            .find(has_left)
+            .filter(|_| context.is_upgraded())
+        {
+            report(
+                context,
+                group,
+                replica,
+                &members,
+                Change::Left { group, epoch, host },
+            )
+            .await?;
         }
         loop {
             let step = first_possible(context, &map, group, &steps).await?;
             steps.retain(|other| *other != step);
             match change(&map, group, replica, &members, step).await {
                 // A host that cannot be added, for example because of its address, must not block other changes.
-                Err(Error::Refused { .. }) if matches!(step, MemberStep::Add(_)) && !steps.is_empty() => {}
+                Err(Error::Refused { .. })
+                    if matches!(step, MemberStep::Add(_)) && !steps.is_empty() => {}
                 outcome => break outcome?,
             }
         }
@@ -106,9 +169,15 @@ async fn member_with_lost_log(
     members: &Membership,
     refusals: &[StoreRefusal],
 ) -> Option<NodeId> {
-    let refused = refusals.iter().filter(|refusal| members.store(refusal.node) == Some(refusal.known));
-    for host in refused.map(|refusal| refusal.node).chain(context.take_lost_logs(group)) {
-        let (Some(store), Some(presence)) = (members.store(host), context.presence_at(host, group).await)
+    let refused = refusals
+        .iter()
+        .filter(|refusal| members.store(refusal.node) == Some(refusal.known));
+    for host in refused
+        .map(|refusal| refusal.node)
+        .chain(context.take_lost_logs(group))
+    {
+        let (Some(store), Some(presence)) =
+            (members.store(host), context.presence_at(host, group).await)
         else {
             continue;
         };
@@ -133,7 +202,11 @@ async fn first_possible(
             MemberStep::Add(host) | MemberStep::Promote(host) => host,
             MemberStep::Demote(_) | MemberStep::Remove(_) => return Ok(step),
         };
-        if context.presence_at(host, group).await.is_some_and(|presence| is_ready(presence, map, group)) {
+        if context
+            .presence_at(host, group)
+            .await
+            .is_some_and(|presence| is_ready(presence, map, group))
+        {
             return Ok(step);
         }
         awaited.push(host.to_string());
@@ -147,8 +220,9 @@ async fn first_possible(
 /// Returns true if the host has applied the move. A lagging host may still run a replica from before an earlier move away, and removes
 /// that log, with its votes, when it catches up.
 fn is_ready(presence: Presence, map: &Map, group: GroupId) -> bool {
-    let mut knows_the_move =
-        map.placement(group).is_some_and(|placement| presence.applied_epoch >= placement.epoch);
+    let mut knows_the_move = map
+        .placement(group)
+        .is_some_and(|placement| presence.applied_epoch >= placement.epoch);
     knows_the_move |= mutated("reconciler/old-replica-promoted");
     knows_the_move && (presence.runs || group == GroupId::ZERO)
 }
@@ -164,14 +238,30 @@ async fn change(
         // All hosts are members of group 0, so only that group needs to distribute their addresses.
         MemberStep::Add(host) if group == GroupId::ZERO => {
             // The address of a draining host may belong to its replacement now.
-            replica.add_learner(host, if map.is_draining(host) { "" } else { map.address(host) }).await?;
+            replica
+                .add_learner(
+                    host,
+                    if map.is_draining(host) {
+                        ""
+                    } else {
+                        map.address(host)
+                    },
+                )
+                .await?;
         }
         MemberStep::Add(host) => replica.add_learner(host, "").await?,
         MemberStep::Promote(host) => replica.promote(host).await?,
         MemberStep::Demote(host) => {
-            let voters = members.voters().iter().copied().filter(|voter| *voter != host);
-            let demoted = Membership::new(voters, [], members.learners().iter().copied().chain([host]));
-            replica.change_membership(demoted.map_err(|error| Error::refused(error.to_string()))?).await?;
+            let voters = members
+                .voters()
+                .iter()
+                .copied()
+                .filter(|voter| *voter != host);
+            let demoted =
+                Membership::new(voters, [], members.learners().iter().copied().chain([host]));
+            replica
+                .change_membership(demoted.map_err(|error| Error::refused(error.to_string()))?)
+                .await?;
         }
         MemberStep::Remove(host) => replica.remove(host).await?,
     }

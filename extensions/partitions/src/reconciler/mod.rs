@@ -63,7 +63,10 @@ impl Job {
     const fn led_by(self) -> GroupId {
         match self {
             Self::Rebootstrap(_) => GroupId::ZERO,
-            Self::Bootstrap(group) | Self::Open(group) | Self::Split(group) | Self::Members(group) => group,
+            Self::Bootstrap(group)
+            | Self::Open(group)
+            | Self::Split(group)
+            | Self::Members(group) => group,
         }
     }
 
@@ -90,7 +93,10 @@ impl Job {
             // During a recovery, the partition may have to open with the keys of a survivor.
             let opens = is_opening(partition.group) && !map.is_recovering();
             jobs.extend(opens.then_some(Self::Open(partition.group)));
-            let splits = partition.split.as_ref().is_some_and(|split| is_opening(split.group));
+            let splits = partition
+                .split
+                .as_ref()
+                .is_some_and(|split| is_opening(split.group));
             jobs.extend(splits.then_some(Self::Split(partition.group)));
         }
         jobs
@@ -107,8 +113,9 @@ impl Job {
                 members::reconcile(context, GroupId::ZERO, &context.map_replica().erased()).await
             }
             Self::Members(group) => {
-                let replica =
-                    context.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
+                let replica = context
+                    .replica(group)
+                    .ok_or_else(|| Error::unavailable("the replica is gone"))?;
                 members::reconcile(context, group, &replica).await
             }
         }
@@ -118,7 +125,9 @@ impl Job {
 impl fmt::Display for Job {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Bootstrap(group) | Self::Rebootstrap(group) => write!(f, "bootstrap group {group}"),
+            Self::Bootstrap(group) | Self::Rebootstrap(group) => {
+                write!(f, "bootstrap group {group}")
+            }
             Self::Open(group) => write!(f, "open group {group}"),
             Self::Split(group) => write!(f, "split group {group}"),
             Self::Members(group) => write!(f, "change the members of group {group}"),
@@ -140,7 +149,13 @@ pub(crate) struct Reconciler {
 impl Reconciler {
     pub(crate) fn new(router: Arc<Router>) -> Self {
         let (pending_jobs, running, last_errors) = Default::default();
-        Self { router, pending_jobs, running, work: FuturesUnordered::new(), last_errors }
+        Self {
+            router,
+            pending_jobs,
+            running,
+            work: FuturesUnordered::new(),
+            last_errors,
+        }
     }
 
     /// Runs jobs until the partitions stop.
@@ -163,9 +178,13 @@ impl Reconciler {
             } else {
                 context.after(context.config.probe_timeout / 8)
             };
-            let newer = context
-                .map_where(poll_at, |newer| newer.epoch() > map.epoch() || context.has_new_lost_logs());
-            let ended = unless(self.collect_finished_jobs(), newer).await.transpose()?.is_none();
+            let newer = context.map_where(poll_at, |newer| {
+                newer.epoch() > map.epoch() || context.has_new_lost_logs()
+            });
+            let ended = unless(self.collect_finished_jobs(), newer)
+                .await
+                .transpose()?
+                .is_none();
             let latest = context.latest.get();
             is_outdated = ended
                 || context.has_new_lost_logs()
@@ -180,10 +199,18 @@ impl Reconciler {
         let context = &*self.router.context;
         let mut jobs = Job::all_in(map);
         let is_bootstrapped = |group: &GroupId| map.stage(*group) != Some(Stage::Bootstrapping);
-        jobs.extend(context.groups_with_lost_logs().into_iter().filter(is_bootstrapped).map(Job::Members));
-        let is_suspect = |group: GroupId| is_audit || self.pending_jobs.contains_key(&Job::Members(group));
-        for (group, placement) in
-            map.groups().filter(|(_, placement)| placement.stage != Stage::Bootstrapping)
+        jobs.extend(
+            context
+                .groups_with_lost_logs()
+                .into_iter()
+                .filter(is_bootstrapped)
+                .map(Job::Members),
+        );
+        let is_suspect =
+            |group: GroupId| is_audit || self.pending_jobs.contains_key(&Job::Members(group));
+        for (group, placement) in map
+            .groups()
+            .filter(|(_, placement)| placement.stage != Stage::Bootstrapping)
         {
             let status = match group {
                 GroupId::ZERO => Some(context.map_replica().status()),
@@ -198,27 +225,38 @@ impl Reconciler {
                 jobs.insert(Job::Members(group));
             }
         }
-        jobs.retain(|job| map.placement(job.led_by()).is_some_and(|led| led.has_replica_on(context.id)));
+        jobs.retain(|job| {
+            map.placement(job.led_by())
+                .is_some_and(|led| led.has_replica_on(context.id))
+        });
         let due = |job: Job| match (self.pending_jobs.get(&job), job) {
             (Some(due), _) => *due,
             (None, Job::Rebootstrap(_)) => context.after(context.config.founding_timeout),
             (None, _) => Time::ZERO,
         };
         self.pending_jobs = jobs.into_iter().map(|job| (job, due(job))).collect();
-        self.last_errors.retain(|job, _| self.pending_jobs.contains_key(job));
+        self.last_errors
+            .retain(|job, _| self.pending_jobs.contains_key(job));
     }
 
     /// Starts the due jobs, longest waiting first, so that failing jobs do not starve others.
     fn start_due_jobs(&mut self) {
         let context = &*self.router.context;
         let now = context.clock.now();
-        let due = self.pending_jobs.iter().filter(|(job, due)| **due <= now && !self.running.contains(job));
+        let due = self
+            .pending_jobs
+            .iter()
+            .filter(|(job, due)| **due <= now && !self.running.contains(job));
         let mut due: Vec<(Time, Job)> = due.map(|(job, due)| (*due, *job)).collect();
         // A split that was attempted before has priority: the old group may already have stopped serving the keys to transfer.
         due.sort_unstable_by_key(|&(due, job)| {
             (!matches!(job, Job::Split(_)) || due == Time::ZERO, due, job)
         });
-        let mut capacities = [context.config.changes_max, context.config.changes_max, SMALL_JOBS_MAX];
+        let mut capacities = [
+            context.config.changes_max,
+            context.config.changes_max,
+            SMALL_JOBS_MAX,
+        ];
         for job in &self.running {
             capacities[job.queue() as usize] -= 1;
         }
@@ -227,14 +265,20 @@ impl Reconciler {
             if *capacity > 0 && context.leads(job.led_by()) {
                 *capacity -= 1;
                 self.running.insert(job);
-                self.work.push(job.execute(self.router.clone()).map(move |outcome| (job, outcome)).boxed());
+                self.work.push(
+                    job.execute(self.router.clone())
+                        .map(move |outcome| (job, outcome))
+                        .boxed(),
+                );
             }
         }
     }
 
     /// Waits for a job to end, and then collects all ended jobs, so that one call of `refresh_jobs` covers them.
     async fn collect_finished_jobs(&mut self) {
-        let Some((job, outcome)) = self.work.next().await else { return pending().await };
+        let Some((job, outcome)) = self.work.next().await else {
+            return pending().await;
+        };
         self.record_outcome(job, outcome);
         while let Some(Some((job, outcome))) = self.work.next().now_or_never() {
             self.record_outcome(job, outcome);
@@ -244,11 +288,16 @@ impl Reconciler {
     fn record_outcome(&mut self, job: Job, outcome: Result<(), Error>) {
         let context = &*self.router.context;
         self.running.remove(&job);
-        self.pending_jobs.entry(job).and_modify(|due| *due = context.after(context.config.probe_timeout / 8));
+        self.pending_jobs
+            .entry(job)
+            .and_modify(|due| *due = context.after(context.config.probe_timeout / 8));
         if let Err(error) = outcome
             && self.last_errors.insert(job, error.clone()).as_ref() != Some(&error)
         {
-            tracing::info!(host = context.id.0, "the attempt to {job} is repeated: {error}");
+            tracing::info!(
+                host = context.id.0,
+                "the attempt to {job} is repeated: {error}"
+            );
         }
     }
 }
@@ -256,5 +305,8 @@ impl Reconciler {
 /// Proposes a step through the local replica of `group`.
 async fn take_step(context: &HostContext, group: GroupId, step: Step) -> Result<Progress, Error> {
     let step = step_bytes(&step).map_err(Error::unreadable)?;
-    context.execute(group, EncodedStep(step)).await?.into_progress()
+    context
+        .execute(group, EncodedStep(step))
+        .await?
+        .into_progress()
 }

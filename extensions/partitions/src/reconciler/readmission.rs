@@ -32,8 +32,12 @@ impl Procedure for LostLogs {
     async fn serve(self, router: &Router) -> Result<(), Error> {
         let context = &*router.context;
         if context.latest.get().has_host(self.host) {
-            context
-                .report_lost_logs(self.host, self.groups.into_iter().filter(|group| context.leads(*group)));
+            context.report_lost_logs(
+                self.host,
+                self.groups
+                    .into_iter()
+                    .filter(|group| context.leads(*group)),
+            );
         }
         Ok(())
     }
@@ -44,23 +48,36 @@ pub(crate) async fn report_lost_logs(router: Arc<Router>) {
     let context = &*router.context;
     loop {
         sleep(&*context.clock, context.config.probe_timeout).await;
-        let (map, mut reports) = (context.latest.get(), BTreeMap::<NodeId, Vec<GroupId>>::new());
-        let is_refused =
-            |group| context.leader_of(group).is_none() && context.presence(group).lacks_log.is_some();
-        let local =
-            map.groups().filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(context.id));
-        for (group, placement) in local.filter(|(group, _)| is_refused(*group)).take(GROUPS_MAX) {
+        let (map, mut reports) = (
+            context.latest.get(),
+            BTreeMap::<NodeId, Vec<GroupId>>::new(),
+        );
+        let is_refused = |group| {
+            context.leader_of(group).is_none() && context.presence(group).lacks_log.is_some()
+        };
+        let local = map
+            .groups()
+            .filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(context.id));
+        for (group, placement) in local
+            .filter(|(group, _)| is_refused(*group))
+            .take(GROUPS_MAX)
+        {
             for host in placement.replicas().filter(|host| *host != context.id) {
                 reports.entry(host).or_default().push(group);
             }
         }
         let deadline = context.after(context.config.probe_timeout);
         // The next round repeats a report that is lost.
-        join_all(
-            reports
-                .into_iter()
-                .map(|(to, groups)| router.call(to, LostLogs { host: context.id, groups }, deadline)),
-        )
+        join_all(reports.into_iter().map(|(to, groups)| {
+            router.call(
+                to,
+                LostLogs {
+                    host: context.id,
+                    groups,
+                },
+                deadline,
+            )
+        }))
         .await;
     }
 }

@@ -33,19 +33,39 @@ const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 /// Runs the remaining steps of the split of `group`.
 pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     let (context, map) = (&*router.context, router.context.latest.get());
-    let Some(partition) = map.partition_in(group) else { return Ok(()) };
+    let Some(partition) = map.partition_in(group) else {
+        return Ok(());
+    };
     // A bootstrapping group may still be abandoned, which would lose the half.
-    let split = partition.split.clone().filter(|split| map.stage(split.group) == Some(Stage::Opening));
-    let Some(Split { at, group: new_group }) = split else { return Ok(()) };
-    let Some((_, upper)) = partition.span.cut(&at) else { return Ok(()) };
-    let replica = context.replica(group).ok_or_else(|| Error::unavailable("the replica is gone"))?;
-    let (version, span) = replica.read(|shard| (shard.version(), shard.span().cloned())).await?;
+    let split = partition
+        .split
+        .clone()
+        .filter(|split| map.stage(split.group) == Some(Stage::Opening));
+    let Some(Split {
+        at,
+        group: new_group,
+    }) = split
+    else {
+        return Ok(());
+    };
+    let Some((_, upper)) = partition.span.cut(&at) else {
+        return Ok(());
+    };
+    let replica = context
+        .replica(group)
+        .ok_or_else(|| Error::unavailable("the replica is gone"))?;
+    let (version, span) = replica
+        .read(|shard| (shard.version(), shard.span().cloned()))
+        .await?;
     // The old group serves the upper half until the new group has all its voters. A sealed half is unavailable, and must not wait.
     let is_sealed = span.is_some_and(|span| span.cut(&at).is_none());
-    if let Some(placement) =
-        map.placement(new_group).filter(|placement| !is_sealed && !placement.is_settled())
+    if let Some(placement) = map
+        .placement(new_group)
+        .filter(|placement| !is_sealed && !placement.is_settled())
     {
-        return Err(Error::unavailable(format!("group {new_group} lacks a voter: it is {placement}")));
+        return Err(Error::unavailable(format!(
+            "group {new_group} lacks a voter: it is {placement}"
+        )));
     }
     // Check the version before sealing, so that the upper half stays available while the new group cannot decode it.
     if version > 0 {
@@ -54,17 +74,36 @@ pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
     let has_opened = match take_step(context, group, Step::Seal { at, to: new_group }).await? {
         Progress::Sealed => {
             let source = Source::SealedFor(new_group);
-            match (Transfer { router, replica: &replica, source, span: &upper, new_group }).run().await {
-                Ok(()) => take_step(context, group, Step::Release(new_group)).await.map(|_| true)?,
+            match (Transfer {
+                router,
+                replica: &replica,
+                source,
+                span: &upper,
+                new_group,
+            })
+            .run()
+            .await
+            {
+                Ok(()) => take_step(context, group, Step::Release(new_group))
+                    .await
+                    .map(|_| true)?,
                 Err(TransferError::Impossible(cause)) if context.latest.has_lineages() => {
-                    abandon(router, partition, new_group, &cause).await.map(|()| false)?
+                    abandon(router, partition, new_group, &cause)
+                        .await
+                        .map(|()| false)?
                 }
                 Err(error) => return Err(error.into()),
             }
         }
         progress => progress != Progress::Abandoned,
     };
-    context.change(if has_opened { Change::Opened(new_group) } else { Change::Abandoned(new_group) }).await
+    context
+        .change(if has_opened {
+            Change::Opened(new_group)
+        } else {
+            Change::Abandoned(new_group)
+        })
+        .await
 }
 
 /// Makes the old group serve all keys of `partition` again. Fails if `new_group` has opened.
@@ -74,12 +113,24 @@ async fn abandon(
     new_group: GroupId,
     cause: &Error,
 ) -> Result<(), Error> {
-    if router.send_step(new_group, &Step::Decline(new_group)).await? != Progress::Abandoned {
-        return Err(Error::unavailable(format!("group {new_group} has opened meanwhile")));
+    if router
+        .send_step(new_group, &Step::Decline(new_group))
+        .await?
+        != Progress::Abandoned
+    {
+        return Err(Error::unavailable(format!(
+            "group {new_group} has opened meanwhile"
+        )));
     }
-    let unseal = Step::Unseal { to: new_group, span: partition.span.clone() };
+    let unseal = Step::Unseal {
+        to: new_group,
+        span: partition.span.clone(),
+    };
     take_step(&router.context, partition.group, unseal).await?;
-    tracing::warn!("the split of group {} is abandoned: {cause}", partition.group);
+    tracing::warn!(
+        "the split of group {} is abandoned: {cause}",
+        partition.group
+    );
     Ok(())
 }
 
@@ -90,7 +141,15 @@ pub(crate) async fn copy_to(
     span: &Span,
     to: GroupId,
 ) -> Result<(), Error> {
-    Ok(Transfer { router, replica: source, source: Source::Survivor, span, new_group: to }.run().await?)
+    Ok(Transfer {
+        router,
+        replica: source,
+        source: Source::Survivor,
+        span,
+        new_group: to,
+    }
+    .run()
+    .await?)
 }
 
 /// The reason why the new group has not opened.
@@ -114,7 +173,9 @@ impl From<consensus_api::Error> for TransferError {
 }
 
 impl From<TransferError> for Error {
-    fn from((TransferError::Interrupted(error) | TransferError::Impossible(error)): TransferError) -> Self {
+    fn from(
+        (TransferError::Interrupted(error) | TransferError::Impossible(error)): TransferError,
+    ) -> Self {
         error
     }
 }
@@ -135,21 +196,39 @@ impl Transfer<'_> {
     /// Sends the responses, and then the keys. Returns `Ok` only once the new group has opened.
     async fn run(&self) -> Result<(), TransferError> {
         let (source, span, chunk_bytes) = (self.source, self.span.clone(), self.chunk_bytes());
-        let contents =
-            self.replica.read_at(LOCAL, move |shard| shard.contents(source, &span, chunk_bytes)).await?;
-        let Contents { version, responses, snapshot } = contents.map_err(|it| self.unreadable(&it))?;
+        let contents = self
+            .replica
+            .read_at(LOCAL, move |shard| {
+                shard.contents(source, &span, chunk_bytes)
+            })
+            .await?;
+        let Contents {
+            version,
+            responses,
+            snapshot,
+        } = contents.map_err(|it| self.unreadable(&it))?;
         if let Some(responses) = responses {
             let chunks = divide(&responses, chunk_bytes);
             let manifest = Manifest::of(self.span.clone(), 0, &chunks);
             let deliveries = with_offsets(chunks).map(|(offset, bytes, end)| {
-                Ok((Step::TakeResponses { manifest: manifest.clone(), offset, bytes }, Progress::Wants(end)))
+                Ok((
+                    Step::TakeResponses {
+                        manifest: manifest.clone(),
+                        offset,
+                        bytes,
+                    },
+                    Progress::Wants(end),
+                ))
             });
             self.deliver(stream::iter(deliveries).boxed()).await?;
         }
         let has_opened = match snapshot {
             Some(snapshot) => {
-                let chunks =
-                    self.replica.run_blocking(|| snapshot.run()).await?.map_err(|it| self.unreadable(&it))?;
+                let chunks = self
+                    .replica
+                    .run_blocking(|| snapshot.run())
+                    .await?
+                    .map_err(|it| self.unreadable(&it))?;
                 self.send_snapshot(version, chunks).await?
             }
             None => self.send_pages(version).await?,
@@ -163,20 +242,31 @@ impl Transfer<'_> {
     /// Sends a state in memory. Returns true if the new group has opened.
     async fn send_snapshot(&self, version: u32, chunks: Vec<Bytes>) -> Result<bool, TransferError> {
         let manifest = Manifest::of(self.span.clone(), version, &chunks);
-        let step = |offset, bytes| Step::Take { manifest: manifest.clone(), offset, bytes };
+        let step = |offset, bytes| Step::Take {
+            manifest: manifest.clone(),
+            offset,
+            bytes,
+        };
         // The response to an empty chunk gives the offset that an earlier attempt has reached.
-        let Progress::Wants(reached) = self.router.send_step(self.new_group, &step(0, Bytes::new())).await?
+        let Progress::Wants(reached) = self
+            .router
+            .send_step(self.new_group, &step(0, Bytes::new()))
+            .await?
         else {
             return Ok(true);
         };
         if mutated("reconciler/released-too-early") {
             return Ok(true);
         }
-        let deliveries =
-            with_offsets(chunks).filter(|(_, _, end)| *end > reached).map(|(offset, bytes, end)| {
+        let deliveries = with_offsets(chunks)
+            .filter(|(_, _, end)| *end > reached)
+            .map(|(offset, bytes, end)| {
                 // The earlier attempt may have had another chunk size.
                 let skipped = reached.saturating_sub(offset);
-                Ok((step(offset + skipped, bytes.slice(skipped as usize..)), Progress::Wants(end)))
+                Ok((
+                    step(offset + skipped, bytes.slice(skipped as usize..)),
+                    Progress::Wants(end),
+                ))
             });
         self.deliver(stream::iter(deliveries).boxed()).await
     }
@@ -187,19 +277,33 @@ impl Transfer<'_> {
         // The response to a page without keys gives the key that an earlier attempt has reached.
         let manifest = Manifest::of(self.span.clone(), version, &[]);
         let next = Some(start.clone());
-        let probe = Step::TakePage { start, next, manifest, offset: 0, bytes: Bytes::new() };
+        let probe = Step::TakePage {
+            start,
+            next,
+            manifest,
+            offset: 0,
+            bytes: Bytes::new(),
+        };
         let reached = match self.router.send_step(self.new_group, &probe).await? {
             Progress::WantsPage(reached, _) => reached,
             Progress::Abandoned => {
-                let cause = format!("group {} has declined the keys {}", self.new_group, self.span);
+                let cause = format!(
+                    "group {} has declined the keys {}",
+                    self.new_group, self.span
+                );
                 return Err(TransferError::Impossible(Error::unavailable(cause)));
             }
             _ => return Ok(true),
         };
         let pages = stream::try_unfold(Some(reached), |start| {
-            let range = start.map(|start| KeyRange { start, end: end.clone() });
+            let range = start.map(|start| KeyRange {
+                start,
+                end: end.clone(),
+            });
             async move {
-                let Some(range) = range else { return Ok::<_, TransferError>(None) };
+                let Some(range) = range else {
+                    return Ok::<_, TransferError>(None);
+                };
                 let (deliveries, next) = self.read_page(range, version).await?;
                 Ok(Some((stream::iter(deliveries.into_iter().map(Ok)), next)))
             }
@@ -221,15 +325,27 @@ impl Transfer<'_> {
             PageError::Unreadable(failure) => TransferError::Interrupted(self.unreadable(&failure)),
             PageError::Unencodable(failure) => TransferError::Impossible(self.unreadable(&failure)),
         })?;
-        let (command, version, next) =
-            page.map_or((Bytes::new(), version, None), |it| (it.command, it.version.max(version), it.next));
+        let (command, version, next) = page.map_or((Bytes::new(), version, None), |it| {
+            (it.command, it.version.max(version), it.next)
+        });
         let key_bytes = start.0.len() + next.as_ref().map_or(0, |next| next.0.len());
-        let chunks =
-            divide(&command, chunk_capacity(self.replica.command_bytes_max()).saturating_sub(key_bytes));
+        let chunks = divide(
+            &command,
+            chunk_capacity(self.replica.command_bytes_max()).saturating_sub(key_bytes),
+        );
         let manifest = Manifest::of(self.span.clone(), version, &chunks);
         let deliveries = with_offsets(chunks).map(|(offset, bytes, end)| {
             let (manifest, accepted) = (manifest.clone(), Progress::WantsPage(start.clone(), end));
-            (Step::TakePage { start: start.clone(), next: next.clone(), manifest, offset, bytes }, accepted)
+            (
+                Step::TakePage {
+                    start: start.clone(),
+                    next: next.clone(),
+                    manifest,
+                    offset,
+                    bytes,
+                },
+                accepted,
+            )
         });
         Ok((deliveries.collect(), next))
     }
@@ -242,22 +358,32 @@ impl Transfer<'_> {
     ) -> Result<bool, TransferError> {
         let context = &*self.router.context;
         let send = |(step, accepted): Delivery| async move {
-            Ok::<_, TransferError>((self.router.send_step(self.new_group, &step).await?, accepted))
+            Ok::<_, TransferError>((
+                self.router.send_step(self.new_group, &step).await?,
+                accepted,
+            ))
         };
-        let mut responses = deliveries.map_ok(send).try_buffered(context.config.inflight_pieces_max).boxed();
+        let mut responses = deliveries
+            .map_ok(send)
+            .try_buffered(context.config.inflight_pieces_max)
+            .boxed();
         while let Some(response) = responses.try_next().await? {
             match response {
                 (Progress::Done, _) => return Ok(true),
-                _ if matches!(self.source, Source::SealedFor(_)) && !context.leads(self.replica.group()) => {
+                _ if matches!(self.source, Source::SealedFor(_))
+                    && !context.leads(self.replica.group()) =>
+                {
                     return Err(Error::unavailable("another host leads the group now").into());
                 }
                 (Progress::Wants(offset), Progress::Wants(end)) if offset >= end => {}
                 (Progress::WantsPage(key, offset), Progress::WantsPage(start, end))
                     if (&key, offset) >= (&start, end) => {}
                 _ => {
-                    return Err(
-                        Error::unavailable(format!("group {} has missed a chunk", self.new_group)).into()
-                    );
+                    return Err(Error::unavailable(format!(
+                        "group {} has missed a chunk",
+                        self.new_group
+                    ))
+                    .into());
                 }
             }
         }
@@ -272,7 +398,11 @@ impl Transfer<'_> {
     }
 
     fn chunk_bytes(&self) -> usize {
-        self.router.context.config.piece_bytes_max.min(chunk_capacity(self.replica.command_bytes_max()))
+        self.router
+            .context
+            .config
+            .piece_bytes_max
+            .min(chunk_capacity(self.replica.command_bytes_max()))
     }
 }
 

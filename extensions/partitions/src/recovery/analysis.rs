@@ -54,26 +54,45 @@ fn start_of(span: &Span) -> Start {
 }
 
 const fn survivor(host: NodeId, group: GroupId, state: &ReplicaState) -> Survivor {
-    Survivor { host, group, last: state.position.1, committed: state.committed }
+    Survivor {
+        host,
+        group,
+        last: state.position.1,
+        committed: state.committed,
+    }
 }
 
 impl<'a> Holdings<'a> {
     pub(super) fn of(map: &'a Map, survey: &Survey) -> Self {
-        let mut holdings = Self { map, by_start: BTreeMap::new(), cuts: BTreeSet::new() };
+        let mut holdings = Self {
+            map,
+            by_start: BTreeMap::new(),
+            cuts: BTreeSet::new(),
+        };
         for (group, _) in map.groups() {
-            let Some((host, state)) = survey.best(group) else { continue };
+            let Some((host, state)) = survey.best(group) else {
+                continue;
+            };
             let replica = survivor(host, group, state);
             let served = state.span.clone().map(|span| (None, span));
-            for (sealed_for, span) in
-                served.into_iter().chain(state.sealed.clone().map(|(to, span)| (Some(to), span)))
+            for (sealed_for, span) in served
+                .into_iter()
+                .chain(state.sealed.clone().map(|(to, span)| (Some(to), span)))
             {
-                let bounds = span.range().into_iter().flat_map(|it| it.end.iter().chain([&it.start]));
+                let bounds = span
+                    .range()
+                    .into_iter()
+                    .flat_map(|it| it.end.iter().chain([&it.start]));
                 holdings.cuts.extend(bounds.cloned());
-                holdings.by_start.entry(start_of(&span)).or_default().push(Holding {
-                    replica,
-                    span,
-                    sealed_for,
-                });
+                holdings
+                    .by_start
+                    .entry(start_of(&span))
+                    .or_default()
+                    .push(Holding {
+                        replica,
+                        span,
+                        sealed_for,
+                    });
             }
         }
         if mutated("recovery/stale-ranges-trusted") {
@@ -94,19 +113,30 @@ impl<'a> Holdings<'a> {
     pub(super) fn pieces_of(&self, old: &MapEntry) -> Option<Vec<Piece>> {
         let mut cuts: BTreeSet<&Key> = old.split.iter().map(|split| &split.at).collect();
         if let Some(range) = old.span.range() {
-            let above_start = self.cuts.range::<Key, _>((Bound::Excluded(&range.start), Bound::Unbounded));
+            let above_start = self
+                .cuts
+                .range::<Key, _>((Bound::Excluded(&range.start), Bound::Unbounded));
             cuts.extend(above_start.take_while(|cut| range.contains(cut.as_ref())));
         }
         let (mut spans, mut rest) = (Vec::new(), old.span.clone());
         for cut in cuts {
-            let Some((lower, upper)) = rest.cut(cut) else { continue };
+            let Some((lower, upper)) = rest.cut(cut) else {
+                continue;
+            };
             spans.push(lower);
             rest = upper;
         }
         spans.push(rest);
-        let pieces: Vec<Piece> =
-            spans.into_iter().map(|span| Piece { group: self.owner(old, &span), span }).collect();
-        let named = [old.group].into_iter().chain(old.split.as_ref().map(|split| split.group));
+        let pieces: Vec<Piece> = spans
+            .into_iter()
+            .map(|span| Piece {
+                group: self.owner(old, &span),
+                span,
+            })
+            .collect();
+        let named = [old.group]
+            .into_iter()
+            .chain(old.split.as_ref().map(|split| split.group));
         (!pieces.iter().map(|piece| piece.group).eq(named.map(Some))).then_some(pieces)
     }
 
@@ -114,10 +144,18 @@ impl<'a> Holdings<'a> {
     fn owner(&self, old: &MapEntry, span: &Span) -> Option<GroupId> {
         let start = start_of(span);
         let lower = (start_of(&old.span) == start).then_some(old.group);
-        let upper =
-            old.split.as_ref().filter(|split| Start::Key(split.at.clone()) == start).map(|it| it.group);
-        let holding = self.starting_with(span).map(|it| it.sealed_for.unwrap_or(it.replica.group));
-        let groups = holding.chain(lower).chain(upper).filter(|group| self.map.placement(*group).is_some());
+        let upper = old
+            .split
+            .as_ref()
+            .filter(|split| Start::Key(split.at.clone()) == start)
+            .map(|it| it.group);
+        let holding = self
+            .starting_with(span)
+            .map(|it| it.sealed_for.unwrap_or(it.replica.group));
+        let groups = holding
+            .chain(lower)
+            .chain(upper)
+            .filter(|group| self.map.placement(*group).is_some());
         groups.max().filter(|group| !self.is_frozen(*group))
     }
 
@@ -130,35 +168,58 @@ impl<'a> Holdings<'a> {
     /// Returns the newest copy of the keys `span`: in the group that begins with them, else in a sealed half, else in the group that they were
     /// last split from.
     pub(super) fn source(&self, span: &Span) -> Option<&Holding> {
-        let own = self.starting_with(span).max_by_key(|it| (it.sealed_for.is_none(), it.replica.group));
+        let own = self
+            .starting_with(span)
+            .max_by_key(|it| (it.sealed_for.is_none(), it.replica.group));
         own.or_else(|| {
-            self.by_start.range(..start_of(span)).rev().find_map(|(_, holdings)| {
-                let parents = holdings.iter().filter(|it| it.sealed_for.is_none() && it.span.covers(span));
-                parents.max_by_key(|it| it.replica.group)
-            })
+            self.by_start
+                .range(..start_of(span))
+                .rev()
+                .find_map(|(_, holdings)| {
+                    let parents = holdings
+                        .iter()
+                        .filter(|it| it.sealed_for.is_none() && it.span.covers(span));
+                    parents.max_by_key(|it| it.replica.group)
+                })
         })
     }
 
     /// Returns each group that keeps a sealed half outside a split although the half's partition serves, with the group that the half was
     /// sealed for.
     pub(super) fn unreleased(&self) -> impl Iterator<Item = (GroupId, GroupId)> + '_ {
-        self.by_start.values().flatten().filter_map(|Holding { replica, span, sealed_for }| {
-            let to = (*sealed_for)?;
-            let is_done =
-                self.map.partition_in(replica.group)?.split.as_ref().is_none_or(|it| it.group != to);
-            let serves = self.map.stage(self.map.partition_at(span)?.group) == Some(Stage::Serving);
-            (is_done && serves && !self.is_frozen(replica.group)).then_some((replica.group, to))
-        })
+        self.by_start.values().flatten().filter_map(
+            |Holding {
+                 replica,
+                 span,
+                 sealed_for,
+             }| {
+                let to = (*sealed_for)?;
+                let is_done = self
+                    .map
+                    .partition_in(replica.group)?
+                    .split
+                    .as_ref()
+                    .is_none_or(|it| it.group != to);
+                let serves =
+                    self.map.stage(self.map.partition_at(span)?.group) == Some(Stage::Serving);
+                (is_done && serves && !self.is_frozen(replica.group)).then_some((replica.group, to))
+            },
+        )
     }
 }
 
 /// Returns the steps that freeze the lost groups of `map`.
 pub(super) fn freezes(map: &Map, survey: &Survey) -> Result<Vec<RecoveryStep>, Error> {
     let mut steps = Vec::new();
-    for (group, _) in map.groups().filter(|(group, it)| *group != GroupId::ZERO && survey.is_lost(*group, it))
+    for (group, _) in map
+        .groups()
+        .filter(|(group, it)| *group != GroupId::ZERO && survey.is_lost(*group, it))
     {
         survey.check_readable(group)?;
-        steps.push(RecoveryStep::Freeze { group, survivors: survey.holders(group) });
+        steps.push(RecoveryStep::Freeze {
+            group,
+            survivors: survey.holders(group),
+        });
     }
     Ok(steps)
 }
@@ -172,7 +233,12 @@ pub(super) fn replacements(holdings: &Holdings<'_>, live: &[NodeId]) -> Vec<Reco
             live: live.to_vec(),
         })
     };
-    holdings.map.partitions().iter().filter_map(replace).collect()
+    holdings
+        .map
+        .partitions()
+        .iter()
+        .filter_map(replace)
+        .collect()
 }
 
 /// Returns the plan, by taking the steps of the recovery on a copy of the map. `first_map` is set if the map is rebuilt.
@@ -184,7 +250,12 @@ pub(super) fn plan(
 ) -> Result<RecoveryPlan, Error> {
     let (is_unfinished, mut draft) = (map.is_recovering(), first_map.unwrap_or(map).clone());
     let recovery = first_map.map(|_| MapRecovery { epoch: map.epoch() });
-    let mut plan = RecoveryPlan { lost: lost.to_vec(), map: recovery, partitions: Vec::new(), is_unfinished };
+    let mut plan = RecoveryPlan {
+        lost: lost.to_vec(),
+        map: recovery,
+        partitions: Vec::new(),
+        is_unfinished,
+    };
     let freezes = freezes(&draft, survey)?;
     if plan.is_empty() && freezes.is_empty() {
         return Ok(plan);
@@ -194,18 +265,30 @@ pub(super) fn plan(
         .chain(freezes)
         .try_for_each(|step| draft.apply(Change::Recovery(step)))?;
     let replacements = replacements(&Holdings::of(&draft, survey), &survey.live);
-    replacements.into_iter().try_for_each(|step| draft.apply(Change::Recovery(step)))?;
+    replacements
+        .into_iter()
+        .try_for_each(|step| draft.apply(Change::Recovery(step)))?;
     let holdings = Holdings::of(&draft, survey);
     let is_closed =
         |it: &&MapEntry| draft.stage(it.group) != Some(Stage::Serving) && !holdings.has_opened(it);
     for MapEntry { span, group, .. } in draft.partitions().iter().filter(is_closed) {
-        let old =
-            map.partition_at(span).map_or(*group, |it| it.group_after_split(span.bounds().start.as_ref()));
+        let old = map.partition_at(span).map_or(*group, |it| {
+            it.group_after_split(span.bounds().start.as_ref())
+        });
         // A survivor may have received its keys in entries that it has not applied yet.
-        let unapplied = survey.best(old).filter(|(_, it)| it.span.is_none() && it.committed < it.position.1);
+        let unapplied = survey
+            .best(old)
+            .filter(|(_, it)| it.span.is_none() && it.committed < it.position.1);
         let unapplied = unapplied.map(|(host, state)| survivor(host, old, state));
-        let source = holdings.source(span).map(|holding| holding.replica).or(unapplied);
-        plan.partitions.push(PartitionRecovery { span: span.clone(), group: old, source });
+        let source = holdings
+            .source(span)
+            .map(|holding| holding.replica)
+            .or(unapplied);
+        plan.partitions.push(PartitionRecovery {
+            span: span.clone(),
+            group: old,
+            source,
+        });
     }
     Ok(plan)
 }

@@ -35,7 +35,9 @@ pub(crate) async fn prepare(router: &Router, lost: &[NodeId]) -> Result<Preparat
     let context = &*router.context;
     let map = newest_map(router, lost).await?;
     let survey = Survey::take(router, &map, lost, false).await?;
-    let is_map_lost = map.placement(GroupId::ZERO).is_some_and(|it| survey.is_lost(GroupId::ZERO, it));
+    let is_map_lost = map
+        .placement(GroupId::ZERO)
+        .is_some_and(|it| survey.is_lost(GroupId::ZERO, it));
     // The steps of a recovery need the agreement of all members of group 0 on a version, which a lost host can no longer give.
     let blocks_upgrade =
         !context.is_upgraded() && !lost.is_empty() && !analysis::freezes(&map, &survey)?.is_empty();
@@ -47,28 +49,43 @@ pub(crate) async fn prepare(router: &Router, lost: &[NodeId]) -> Result<Preparat
     }
     let plan = analysis::plan(&map, first_map.as_ref(), &survey, lost)?;
     let freezes = analysis::freezes(first_map.as_ref().unwrap_or(&map), &survey)?;
-    Ok(Preparation { plan, first_map: survey.live.first().copied().zip(first_map), freezes })
+    Ok(Preparation {
+        plan,
+        first_map: survey.live.first().copied().zip(first_map),
+        freezes,
+    })
 }
 
 /// Executes a recovery, unless it would lose more than `accepted` announces.
 pub(crate) async fn execute(router: &Router, accepted: &RecoveryPlan) -> Result<(), Error> {
-    let Preparation { plan, first_map, freezes } = prepare(router, &accepted.lost).await?;
+    let Preparation {
+        plan,
+        first_map,
+        freezes,
+    } = prepare(router, &accepted.lost).await?;
     if let Some(loss) = accepted.unannounced_loss(&plan) {
-        return Err(Error::refused(format!("{loss}, which the plan does not announce; plan again")));
+        return Err(Error::refused(format!(
+            "{loss}, which the plan does not announce; plan again"
+        )));
     }
     if plan.is_empty() {
         return Ok(());
     }
     tracing::warn!("an unsafe recovery begins: {plan}");
-    let recovery = Recovery { router, plan: accepted };
+    let recovery = Recovery {
+        router,
+        plan: accepted,
+    };
     recovery.run(first_map, freezes).await.map_err(|error| {
         let reason = match error {
-            Error::Refused { reason } | Error::Unavailable { reason } | Error::Unfinished { reason } => {
-                reason
-            }
+            Error::Refused { reason }
+            | Error::Unavailable { reason }
+            | Error::Unfinished { reason } => reason,
             other => other.to_string(),
         };
-        Error::unknown(format!("the recovery was interrupted: {reason}; plan and run it again"))
+        Error::unknown(format!(
+            "the recovery was interrupted: {reason}; plan and run it again"
+        ))
     })
 }
 
@@ -80,20 +97,30 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    async fn run(&self, first_map: Option<(NodeId, Map)>, freezes: Vec<RecoveryStep>) -> Result<(), Error> {
+    async fn run(
+        &self,
+        first_map: Option<(NodeId, Map)>,
+        freezes: Vec<RecoveryStep>,
+    ) -> Result<(), Error> {
         let context = &*self.router.context;
         let mut attempts = context.attempts(RetrySafety::Idempotent);
         if let Some((host, map)) = first_map {
             let generation = map.generation();
             self.router
-                .call(host, BootstrapMap(map), context.after(context.config.request_deadline * 2))
+                .call(
+                    host,
+                    BootstrapMap(map),
+                    context.after(context.config.request_deadline * 2),
+                )
                 .await?;
             // The gossip would bring the new generation to this host only after a while.
             while context.latest.get().generation() < generation {
                 fetch_map(context, host, Map::first_epoch_of(generation) - 1).await;
                 let is_known = context.latest.get().generation() >= generation;
                 let silent = || Error::unavailable(format!("host {host} does not respond"));
-                attempts.is_over(is_known.then_some(()).ok_or_else(silent)).await?;
+                attempts
+                    .is_over(is_known.then_some(()).ok_or_else(silent))
+                    .await?;
             }
         }
         while !attempts.is_over(self.freeze(&freezes).await).await? {}
@@ -109,15 +136,24 @@ impl Recovery<'_> {
         if !context.is_synced() {
             // The survey passes the map to all hosts, which then join its generation.
             Survey::take(self.router, &context.latest.get(), &self.plan.lost, false).await?;
-            return Err(Error::unavailable(format!("host {} has not synced the map", context.id)));
+            return Err(Error::unavailable(format!(
+                "host {} has not synced the map",
+                context.id
+            )));
         }
         self.change(vec![RecoveryStep::Begin]).await?;
         self.change(freezes.to_vec()).await
     }
 
     async fn change(&self, steps: Vec<RecoveryStep>) -> Result<(), Error> {
-        let changes = stream::iter(steps).map(|step| self.router.context.change(Change::Recovery(step)));
-        changes.buffer_unordered(CHANGES_MAX).collect::<Vec<_>>().await.into_iter().collect()
+        let changes =
+            stream::iter(steps).map(|step| self.router.context.change(Change::Recovery(step)));
+        changes
+            .buffer_unordered(CHANGES_MAX)
+            .collect::<Vec<_>>()
+            .await
+            .into_iter()
+            .collect()
     }
 
     /// Takes the steps that follow from a new survey. Returns `Ok` once the recovery has ended.
@@ -139,45 +175,67 @@ impl Recovery<'_> {
             self.router.send_step(group, &Step::Release(to)).await?;
         }
         let is_closed = |it: &&MapEntry| map.stage(it.group) != Some(Stage::Serving);
-        let fills: Vec<_> =
-            map.partitions().iter().filter(is_closed).map(|it| self.fill(&holdings, it)).collect();
+        let fills: Vec<_> = map
+            .partitions()
+            .iter()
+            .filter(is_closed)
+            .map(|it| self.fill(&holdings, it))
+            .collect();
         if fills.is_empty() {
             return self.change(vec![RecoveryStep::End]).await;
         }
-        let outcomes: Vec<_> =
-            stream::iter(fills).buffer_unordered(context.config.changes_max).collect().await;
+        let outcomes: Vec<_> = stream::iter(fills)
+            .buffer_unordered(context.config.changes_max)
+            .collect()
+            .await;
         outcomes.into_iter().collect::<Result<(), _>>()?;
-        Err(Error::unavailable("the rebuilt partitions are being checked"))
+        Err(Error::unavailable(
+            "the rebuilt partitions are being checked",
+        ))
     }
 
     /// Takes the next step towards opening `partition`.
     async fn fill(&self, holdings: &Holdings<'_>, partition: &MapEntry) -> Result<(), Error> {
         let (context, MapEntry { span, group, .. }) = (&*self.router.context, partition);
         if context.latest.get().stage(*group) != Some(Stage::Opening) {
-            return Err(Error::unavailable(format!("group {group} is being bootstrapped")));
+            return Err(Error::unavailable(format!(
+                "group {group} is being bootstrapped"
+            )));
         }
         let source = holdings.source(span);
-        let mut is_served =
-            source.is_some_and(|it| it.sealed_for.is_none() && !holdings.is_frozen(it.replica.group));
+        let mut is_served = source
+            .is_some_and(|it| it.sealed_for.is_none() && !holdings.is_frozen(it.replica.group));
         is_served &= !mutated("recovery/served-keys-copied");
         match source {
             _ if holdings.has_opened(partition) => {}
             // A group that still serves the keys must give them up first.
             Some(source) if is_served => {
-                let seal = Step::Seal { at: span.bounds().start, to: *group };
+                let seal = Step::Seal {
+                    at: span.bounds().start,
+                    to: *group,
+                };
                 // A refusal ends once the group has released an earlier half.
                 let sealed = self.router.send_step(source.replica.group, &seal).await;
-                return sealed.map(drop).map_err(|error| Error::unavailable(error.to_string()));
+                return sealed
+                    .map(drop)
+                    .map_err(|error| Error::unavailable(error.to_string()));
             }
             Some(source) => {
                 self.copy(
                     source.replica.host,
-                    CopyKeys { from: source.replica.group, span: span.clone(), to: *group },
+                    CopyKeys {
+                        from: source.replica.group,
+                        span: span.clone(),
+                        to: *group,
+                    },
                 )
                 .await?;
             }
             None if self.plan.gives_up(span) => {
-                _ = self.router.send_step(*group, &Step::Open(span.clone())).await?;
+                _ = self
+                    .router
+                    .send_step(*group, &Step::Open(span.clone()))
+                    .await?;
             }
             None => {
                 return Err(Error::refused(format!(
@@ -196,7 +254,9 @@ impl Recovery<'_> {
                 sleep(&*context.clock, context.config.probe_timeout).await;
             }
         };
-        let copy = self.router.call(host, request, context.after(context.config.change_deadline));
+        let copy = self
+            .router
+            .call(host, request, context.after(context.config.change_deadline));
         unless(silence, copy)
             .await
             .unwrap_or_else(|| Err(Error::unavailable(format!("host {host} does not respond"))))
@@ -206,7 +266,11 @@ impl Recovery<'_> {
 /// Fails unless the survey shows the final keys of each frozen group, and the current keys of each other group.
 fn check_is_current(map: &Map, survey: &Survey) -> Result<(), Error> {
     for (group, placement) in map.groups().filter(|(group, _)| *group != GroupId::ZERO) {
-        let is_current = |host| survey.states(group).any(|(other, state)| other == host && state.is_current);
+        let is_current = |host| {
+            survey
+                .states(group)
+                .any(|(other, state)| other == host && state.is_current)
+        };
         let missing = match placement.stage {
             Stage::Bootstrapping => None,
             Stage::Frozen => {

@@ -63,7 +63,9 @@ impl RecoveryPlan {
 
     /// Returns true if this plan announces that the keys of `span` restart empty.
     pub(super) fn gives_up(&self, span: &Span) -> bool {
-        self.partitions.iter().any(|it| it.source.is_none() && it.span.covers(span))
+        self.partitions
+            .iter()
+            .any(|it| it.source.is_none() && it.span.covers(span))
     }
 
     /// Describes a loss of `other` that this plan does not announce, if there is such a loss.
@@ -71,20 +73,29 @@ impl RecoveryPlan {
         if other.map.is_some() && self.map.is_none() {
             return Some("the map has no quorum".to_owned());
         }
-        other.partitions.iter().find_map(|PartitionRecovery { span, source, .. }| match source {
-            None if !self.gives_up(span) => Some(format!("the keys {span} have no survivor")),
-            Some(_) if !self.partitions.iter().any(|it| it.span.covers(span)) => {
-                Some(format!("the keys {span} have no quorum"))
-            }
-            _ => None,
-        })
+        other
+            .partitions
+            .iter()
+            .find_map(|PartitionRecovery { span, source, .. }| match source {
+                None if !self.gives_up(span) => Some(format!("the keys {span} have no survivor")),
+                Some(_) if !self.partitions.iter().any(|it| it.span.covers(span)) => {
+                    Some(format!("the keys {span} have no quorum"))
+                }
+                _ => None,
+            })
     }
 }
 
 impl fmt::Display for PartitionRecovery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: group {} ", self.span, self.group)?;
-        let Some(Survivor { host, group, last, committed }) = self.source else {
+        let Some(Survivor {
+            host,
+            group,
+            last,
+            committed,
+        }) = self.source
+        else {
             return f.write_str("has no survivor, and restarts EMPTY");
         };
         write!(f, "is rebuilt from host {host}")?;
@@ -103,8 +114,12 @@ impl fmt::Display for RecoveryPlan {
         if self.is_unfinished {
             writeln!(f, "an unfinished recovery is completed")?;
         }
-        self.map.iter().try_for_each(|map| writeln!(f, "the map is rebuilt from epoch {}", map.epoch))?;
-        self.partitions.iter().try_for_each(|partition| writeln!(f, "{partition}"))?;
+        self.map
+            .iter()
+            .try_for_each(|map| writeln!(f, "the map is rebuilt from epoch {}", map.epoch))?;
+        self.partitions
+            .iter()
+            .try_for_each(|partition| writeln!(f, "{partition}"))?;
         f.write_str("Consequences:")?;
         let sources = || self.partitions.iter().map(|partition| partition.source);
         let consequences = [
@@ -112,7 +127,10 @@ impl fmt::Display for RecoveryPlan {
                 self.map.is_some(),
                 "Changes of the map that no survivor knows are lost: added hosts, drains and moves.",
             ),
-            (sources().any(|it| it.is_none()), "All data of a partition without a survivor is lost."),
+            (
+                sources().any(|it| it.is_none()),
+                "All data of a partition without a survivor is lost.",
+            ),
             (
                 sources().any(|it| it.is_some()),
                 "Acknowledged writes that a survivor has not received are lost. Their number is unknown.",

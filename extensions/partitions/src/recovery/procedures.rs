@@ -37,7 +37,11 @@ impl Procedure for FindResponding {
         let context = &*router.context;
         let end = context.after(context.config.probe_timeout * SILENCE_TIMEOUTS);
         while !self.hosts.is_empty() && context.clock.now() < end {
-            if let Some(host) = context.hosts_where(&self.hosts, GroupId::ZERO, |_| true).await.first() {
+            if let Some(host) = context
+                .hosts_where(&self.hosts, GroupId::ZERO, |_| true)
+                .await
+                .first()
+            {
                 return Ok(Some(*host));
             }
             sleep(&*context.clock, context.config.probe_timeout / 4).await;
@@ -88,12 +92,21 @@ impl Procedure for DescribeReplicas {
             fetch_map(context, self.caller, context.latest.get().epoch()).await;
         }
         let deadline = context.after(context.config.request_deadline);
-        let map = context.map_where(deadline, |_| context.start_failures(self.epoch).is_some()).await?;
+        let map = context
+            .map_where(deadline, |_| context.start_failures(self.epoch).is_some())
+            .await?;
         let (Some(map), Some(failures)) = (map, context.start_failures(self.epoch)) else {
-            return Err(Error::unavailable(format!("host {} is still starting its replicas", context.id)));
+            return Err(Error::unavailable(format!(
+                "host {} is still starting its replicas",
+                context.id
+            )));
         };
-        let mut groups: Vec<GroupId> =
-            context.replicas_mut().keys().chain(failures.keys()).copied().collect();
+        let mut groups: Vec<GroupId> = context
+            .replicas_mut()
+            .keys()
+            .chain(failures.keys())
+            .copied()
+            .collect();
         groups.push(GroupId::ZERO);
         groups.retain(|group| *group >= self.first);
         groups.sort_unstable();
@@ -113,27 +126,44 @@ impl Procedure for DescribeReplicas {
     }
 }
 
-async fn describe_log<M: StateMachine>(replica: &Node<M>) -> Result<ReplicaState, consensus_api::Error> {
+async fn describe_log<M: StateMachine>(
+    replica: &Node<M>,
+) -> Result<ReplicaState, consensus_api::Error> {
     let (position, members) = (replica.log_position().await?, replica.status().membership);
     let with_stores = |members: &Membership, voters: &[NodeId]| {
-        voters.iter().map(|voter| (*voter, members.store(*voter).map(|store| store.0))).collect()
+        voters
+            .iter()
+            .map(|voter| (*voter, members.store(*voter).map(|store| store.0)))
+            .collect()
     };
-    let electorates = [members.voters(), members.outgoing()].into_iter().filter(|it| !it.is_empty());
+    let electorates = [members.voters(), members.outgoing()]
+        .into_iter()
+        .filter(|it| !it.is_empty());
     Ok(ReplicaState {
         store: position.store.0,
         position: (position.generation, position.last),
         committed: position.committed,
-        electorates: electorates.map(|voters| with_stores(&members, voters)).collect(),
+        electorates: electorates
+            .map(|voters| with_stores(&members, voters))
+            .collect(),
         span: None,
         sealed: None,
         is_current: false,
     })
 }
 
-async fn describe_map(map: &Map, replica: &Node<MapMachine>) -> Result<ReplicaState, consensus_api::Error> {
+async fn describe_map(
+    map: &Map,
+    replica: &Node<MapMachine>,
+) -> Result<ReplicaState, consensus_api::Error> {
     let state = describe_log(replica).await?;
-    let epoch = replica.read_at(ReadLevel::AtLeast(state.committed), MapMachine::epoch).await?;
-    Ok(ReplicaState { is_current: epoch > 0 && Map::generation_of(epoch) == map.generation(), ..state })
+    let epoch = replica
+        .read_at(ReadLevel::AtLeast(state.committed), MapMachine::epoch)
+        .await?;
+    Ok(ReplicaState {
+        is_current: epoch > 0 && Map::generation_of(epoch) == map.generation(),
+        ..state
+    })
 }
 
 async fn describe_shard(
@@ -143,11 +173,24 @@ async fn describe_shard(
     is_linearizable: bool,
 ) -> Result<ReplicaState, consensus_api::Error> {
     let (state, group) = (describe_log(replica).await?, replica.group());
-    let (is_frozen, confirms) =
-        (map.stage(group) == Some(Stage::Frozen), is_linearizable && context.leads(group));
-    let level = if confirms { ReadLevel::Linearizable } else { ReadLevel::AtLeast(state.committed) };
-    let (span, sealed) = replica.read_at(level, |shard| (shard.span().cloned(), shard.sealed_to())).await?;
-    Ok(ReplicaState { span, sealed, is_current: is_frozen || confirms, ..state })
+    let (is_frozen, confirms) = (
+        map.stage(group) == Some(Stage::Frozen),
+        is_linearizable && context.leads(group),
+    );
+    let level = if confirms {
+        ReadLevel::Linearizable
+    } else {
+        ReadLevel::AtLeast(state.committed)
+    };
+    let (span, sealed) = replica
+        .read_at(level, |shard| (shard.span().cloned(), shard.sealed_to()))
+        .await?;
+    Ok(ReplicaState {
+        span,
+        sealed,
+        is_current: is_frozen || confirms,
+        ..state
+    })
 }
 
 /// A request to bootstrap a new generation with this map. The receiving host bootstraps each generation at most once.
@@ -167,9 +210,15 @@ impl Procedure for BootstrapMap {
         }
         context.set_first_map(self.0);
         let deadline = context.after(context.config.request_deadline);
-        let map = context.map_where(deadline, |map| map.generation() >= generation).await?;
-        map.map(drop)
-            .ok_or_else(|| Error::unknown(format!("host {} has not started the recovered map", context.id)))
+        let map = context
+            .map_where(deadline, |map| map.generation() >= generation)
+            .await?;
+        map.map(drop).ok_or_else(|| {
+            Error::unknown(format!(
+                "host {} has not started the recovered map",
+                context.id
+            ))
+        })
     }
 }
 
@@ -187,10 +236,17 @@ impl Procedure for CopyKeys {
 
     async fn serve(self, router: &Router) -> Result<(), Error> {
         let (context, Self { from, span, to }) = (&*router.context, self);
-        let gone = || Error::unavailable(format!("host {} has no replica of group {from}", context.id));
+        let gone = || {
+            Error::unavailable(format!(
+                "host {} has no replica of group {from}",
+                context.id
+            ))
+        };
         // After a restart, the replica has to apply its log again.
         let source = context.replica(from).ok_or_else(gone)?;
-        source.read_at(ReadLevel::AtLeast(source.status().commit), |_| ()).await?;
+        source
+            .read_at(ReadLevel::AtLeast(source.status().commit), |_| ())
+            .await?;
         copy_to(router, &source, &span, to).await
     }
 }

@@ -33,14 +33,30 @@ pub(super) async fn newest_map(router: &Router, lost: &[NodeId]) -> Result<Arc<M
     let context = &*router.context;
     let mut asked: BTreeSet<NodeId> = lost.iter().copied().chain([context.id]).collect();
     let deadline = context.after(context.config.request_deadline);
-    let no_map =
-        || Error::unavailable(format!("host {} has no map; call a host that has kept its disk", context.id));
-    let mut map = context.map_where(deadline, |map| map.epoch() > 0).await?.ok_or_else(no_map)?;
+    let no_map = || {
+        Error::unavailable(format!(
+            "host {} has no map; call a host that has kept its disk",
+            context.id
+        ))
+    };
+    let mut map = context
+        .map_where(deadline, |map| map.epoch() > 0)
+        .await?
+        .ok_or_else(no_map)?;
     // A newer map may list further hosts, and may no longer list a host that does not respond.
     let mut silent = Vec::new();
-    while let hosts @ [_, ..] = &map.hosts().filter(|host| asked.insert(*host)).collect::<Vec<_>>()[..] {
+    while let hosts @ [_, ..] = &map
+        .hosts()
+        .filter(|host| asked.insert(*host))
+        .collect::<Vec<_>>()[..]
+    {
         let responses = join_all(hosts.iter().map(|host| responds(context, *host))).await;
-        silent.extend(hosts.iter().zip(responses).filter_map(|(host, has)| (!has).then_some(*host)));
+        silent.extend(
+            hosts
+                .iter()
+                .zip(responses)
+                .filter_map(|(host, has)| (!has).then_some(*host)),
+        );
         map = context.latest.get();
     }
     if let Some(host) = silent.into_iter().find(|host| map.has_host(*host)) {
@@ -48,21 +64,40 @@ pub(super) async fn newest_map(router: &Router, lost: &[NodeId]) -> Result<Arc<M
             "host {host} does not respond; start it, or declare it lost"
         )));
     }
-    if let Some(host) = lost.iter().chain([&context.id]).find(|host| !map.has_host(**host)) {
-        return Err(Error::refused(format!("there is no host {host}; name only hosts of the map")));
+    if let Some(host) = lost
+        .iter()
+        .chain([&context.id])
+        .find(|host| !map.has_host(**host))
+    {
+        return Err(Error::refused(format!(
+            "there is no host {host}; name only hosts of the map"
+        )));
     }
     // Each live host probes, because a host may be cut off from the caller only.
     let deadline = context.after(
-        context.config.request_deadline * CALL_DEADLINES + context.config.probe_timeout * SILENCE_TIMEOUTS,
+        context.config.request_deadline * CALL_DEADLINES
+            + context.config.probe_timeout * SILENCE_TIMEOUTS,
     );
-    let probe = |host| router.call(host, FindResponding { hosts: lost.to_vec() }, deadline);
-    let responding = try_join_all(map.hosts().filter(|host| !lost.contains(host)).map(probe)).await?;
+    let probe = |host| {
+        router.call(
+            host,
+            FindResponding {
+                hosts: lost.to_vec(),
+            },
+            deadline,
+        )
+    };
     let responding =
-        responding.into_iter().flatten().chain(lost.contains(&context.id).then_some(context.id)).next();
+        try_join_all(map.hosts().filter(|host| !lost.contains(host)).map(probe)).await?;
+    let responding = responding
+        .into_iter()
+        .flatten()
+        .chain(lost.contains(&context.id).then_some(context.id))
+        .next();
     match responding {
-        Some(host) => {
-            Err(Error::refused(format!("host {host} responds, so it is not lost; stop it, or omit it")))
-        }
+        Some(host) => Err(Error::refused(format!(
+            "host {host} responds, so it is not lost; stop it, or omit it"
+        ))),
         None => Ok(context.latest.get()),
     }
 }
@@ -92,18 +127,27 @@ impl Survey {
         let describe = |host| async move {
             let (mut replicas, mut next) = (Vec::new(), Some(GroupId::ZERO));
             while let Some(first) = next {
-                let request =
-                    DescribeReplicas { caller: context.id, epoch: map.epoch(), first, is_linearizable };
+                let request = DescribeReplicas {
+                    caller: context.id,
+                    epoch: map.epoch(),
+                    first,
+                    is_linearizable,
+                };
                 let deadline = context.after(context.config.request_deadline * CALL_DEADLINES);
                 let (page, following) = router.call(host, request, deadline).await?;
-                replicas.extend(page.into_iter().map(|(group, description)| (group, host, description)));
+                replicas.extend(
+                    page.into_iter()
+                        .map(|(group, description)| (group, host, description)),
+                );
                 next = following.filter(|following| *following > first);
             }
             Ok::<_, Error>(replicas)
         };
         let mut replicas = BTreeMap::<GroupId, BTreeMap<_, _>>::new();
-        for (group, host, description) in
-            try_join_all(live.iter().copied().map(describe)).await?.into_iter().flatten()
+        for (group, host, description) in try_join_all(live.iter().copied().map(describe))
+            .await?
+            .into_iter()
+            .flatten()
         {
             replicas.entry(group).or_default().insert(host, description);
         }
@@ -118,24 +162,38 @@ impl Survey {
 
     /// Returns the hosts whose replicas of `group` have entries, or cannot be read.
     pub(super) fn holders(&self, group: GroupId) -> Vec<NodeId> {
-        let holds =
-            |description: &Description| description.as_ref().map_or(true, |it| it.position.1 > Index::ZERO);
+        let holds = |description: &Description| {
+            description
+                .as_ref()
+                .map_or(true, |it| it.position.1 > Index::ZERO)
+        };
         let replicas = self.replicas.get(&group).into_iter().flatten();
-        replicas.filter_map(|(host, description)| holds(description).then_some(*host)).collect()
+        replicas
+            .filter_map(|(host, description)| holds(description).then_some(*host))
+            .collect()
     }
 
     /// Returns the [`holders`](Self::holders) of each partition's group that has any.
     pub(super) fn all_holders(&self) -> BTreeMap<GroupId, Vec<NodeId>> {
-        let groups = self.replicas.keys().filter(|group| Map::is_partition_id(**group));
-        groups.map(|group| (*group, self.holders(*group))).filter(|(_, hosts)| !hosts.is_empty()).collect()
+        let groups = self
+            .replicas
+            .keys()
+            .filter(|group| Map::is_partition_id(**group));
+        groups
+            .map(|group| (*group, self.holders(*group)))
+            .filter(|(_, hosts)| !hosts.is_empty())
+            .collect()
     }
 
     /// Returns the replica of `group` that was read linearizably, or else the most advanced replica.
     pub(super) fn best(&self, group: GroupId) -> Option<(NodeId, &ReplicaState)> {
         if mutated("recovery/least-advanced-survivor") {
-            return self.states(group).min_by_key(|(_, state)| (!state.is_current, state.position));
+            return self
+                .states(group)
+                .min_by_key(|(_, state)| (!state.is_current, state.position));
         }
-        self.states(group).max_by_key(|(_, state)| (state.is_current, state.position))
+        self.states(group)
+            .max_by_key(|(_, state)| (state.is_current, state.position))
     }
 
     /// Fails if a replica of `group` cannot be read. The replica may have more entries than the others.
@@ -154,26 +212,39 @@ impl Survey {
             Stage::Frozen => true,
             // The reconciler bootstraps the group again, if a majority of its hosts lives.
             Stage::Bootstrapping => {
-                !placement.initial_members().iter().all(|host| self.live.contains(host))
+                !placement
+                    .initial_members()
+                    .iter()
+                    .all(|host| self.live.contains(host))
                     && !placement.is_majority(&self.live)
             }
-            _ => !self.states(group).any(|(host, state)| self.can_be_elected(group, host, state)),
+            _ => !self
+                .states(group)
+                .any(|(host, state)| self.can_be_elected(group, host, state)),
         }
     }
 
     /// Returns true if a quorum of the candidate's voters has its recorded stores, and would vote for the candidate.
     fn can_be_elected(&self, group: GroupId, host: NodeId, candidate: &ReplicaState) -> bool {
         let would_vote = |&&(voter, store): &&(NodeId, Option<u128>)| {
-            let state = self.replicas.get(&group).and_then(|replicas| replicas.get(&voter)?.as_ref().ok());
+            let state = self
+                .replicas
+                .get(&group)
+                .and_then(|replicas| replicas.get(&voter)?.as_ref().ok());
             state.is_some_and(|state| {
                 store.map_or(state.position.1 > Index::ZERO, |store| store == state.store)
                     && state.position <= candidate.position
             })
         };
-        let has_majority = |voters: &Vec<_>| 2 * voters.iter().filter(would_vote).count() > voters.len();
+        let has_majority =
+            |voters: &Vec<_>| 2 * voters.iter().filter(would_vote).count() > voters.len();
         // Voters of the map that have all lost their disks form a new cluster without a map.
         (group != GroupId::ZERO || candidate.is_current)
-            && candidate.electorates.iter().flatten().any(|voter| voter.0 == host && would_vote(&voter))
+            && candidate
+                .electorates
+                .iter()
+                .flatten()
+                .any(|voter| voter.0 == host && would_vote(&voter))
             && candidate.electorates.iter().all(has_majority)
     }
 }

@@ -71,16 +71,32 @@ impl<S: Partition> RemoteBuilder<S> {
     /// [`Error::Refused`] if an option is invalid, or if every address rejects this client, for example because of a wrong secret.
     /// [`Error::Unavailable`] if no host responds within [`request_timeout`](RemoteConfig#structfield.request_timeout).
     pub async fn connect(self) -> Result<RemotePartitions<S>, Error> {
-        let Self { cluster, addresses, credentials, config, clock, .. } = self;
+        let Self {
+            cluster,
+            addresses,
+            credentials,
+            config,
+            clock,
+            ..
+        } = self;
         let admin = Arc::new((cluster.clone(), credentials.clone()));
         let connector: Connector = Box::new(move |address| {
-            Arc::new(ExtensionClient::<Request>::new(&cluster, [address], credentials.clone()))
+            Arc::new(ExtensionClient::<Request>::new(
+                &cluster,
+                [address],
+                credentials.clone(),
+            ))
         });
         let client_id = || getrandom::u64().map(u128::from);
-        let client_id = client_id().and_then(|high| Ok(high << 64 | client_id()?)).map_err(|error| {
-            Error::refused(format!("the system gives no random numbers ({error}); allow the call getrandom"))
-        })?;
-        let mut client = RemotePartitions::connect(connector, &addresses, clock, config, client_id).await?;
+        let client_id = client_id()
+            .and_then(|high| Ok(high << 64 | client_id()?))
+            .map_err(|error| {
+                Error::refused(format!(
+                    "the system gives no random numbers ({error}); allow the call getrandom"
+                ))
+            })?;
+        let mut client =
+            RemotePartitions::connect(connector, &addresses, clock, config, client_id).await?;
         client.admin = Some(admin);
         Ok(client)
     }
@@ -88,7 +104,9 @@ impl<S: Partition> RemoteBuilder<S> {
 
 impl<S> fmt::Debug for RemoteBuilder<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { cluster, addresses, .. } = self;
+        let Self {
+            cluster, addresses, ..
+        } = self;
         f.debug_struct("RemoteBuilder")
             .field("cluster", cluster)
             .field("addresses", addresses)

@@ -29,7 +29,8 @@ use crate::shard::once::Once;
 use crate::shard::request::encode_with_header;
 use crate::span::Span;
 
-const RESPONSE_NOT_KEPT: &str = "the command was applied, but its response was too large to keep for a retry";
+const RESPONSE_NOT_KEPT: &str =
+    "the command was applied, but its response was too large to keep for a retry";
 const UNTIMELY: &str = "the partition keeps no records of commands from that time";
 
 /// A client of [`Partitions`](crate::Partitions) in another process. Cheap to clone; clones share their connections.
@@ -60,7 +61,9 @@ impl<S: Partition> RemotePartitions<S> {
         config: RemoteConfig,
         client_id: u128,
     ) -> Result<Self, Error> {
-        config.check().map_err(|error| Error::refused(error.to_string()))?;
+        config
+            .check()
+            .map_err(|error| Error::refused(error.to_string()))?;
         if seeds.is_empty() {
             return Err(Error::refused(
                 "the client has no address; configure the client port of at least 1 host",
@@ -69,12 +72,24 @@ impl<S: Partition> RemotePartitions<S> {
         let runtime = Handle::try_current().map_err(|_| {
             Error::refused("a client needs a tokio runtime; connect from a task of that runtime")
         })?;
-        let dispatcher = Arc::new(Dispatcher::new(Directory::new(connector, seeds), clock, config));
+        let dispatcher = Arc::new(Dispatcher::new(
+            Directory::new(connector, seeds),
+            clock,
+            config,
+        ));
         dispatcher.connect().await?;
         let mut tasks = JoinSet::new();
         tasks.spawn_on(dispatcher.clone().refresh(), &runtime);
-        let shared = Shared { dispatcher, sequences: Sequences::new(client_id), _tasks: tasks };
-        Ok(Self { shared: Arc::new(shared), admin: None, machine: PhantomData })
+        let shared = Shared {
+            dispatcher,
+            sequences: Sequences::new(client_id),
+            _tasks: tasks,
+        };
+        Ok(Self {
+            shared: Arc::new(shared),
+            admin: None,
+            machine: PhantomData,
+        })
     }
 
     fn dispatcher(&self) -> &Dispatcher {
@@ -86,7 +101,11 @@ impl<S: Partition> RemotePartitions<S> {
     pub fn admin(&self) -> Option<PartitionsAdmin> {
         let (cluster, credentials) = self.admin.as_deref()?;
         let addresses = self.dispatcher().directory().addresses();
-        Some(PartitionsAdmin::remote(cluster, addresses, credentials.clone()))
+        Some(PartitionsAdmin::remote(
+            cluster,
+            addresses,
+            credentials.clone(),
+        ))
     }
 
     /// Returns a channel to the host that currently gets the requests for `key`.
@@ -137,7 +156,10 @@ impl<S: Partition> RemotePartitions<S> {
         let dispatcher = self.dispatcher();
         let clock = &dispatcher.clock;
         let mut in_flight = self.shared.sequences.begin(clock.wall());
-        let operation_with = |id| Operation::CommandOnce { id, command: bytes.clone() };
+        let operation_with = |id| Operation::CommandOnce {
+            id,
+            command: bytes.clone(),
+        };
         let mut operation = operation_with(in_flight.id);
         let mut attempts = dispatcher.attempts(&operation);
         loop {
@@ -167,7 +189,12 @@ impl<S: Partition> RemotePartitions<S> {
         drop(command);
         let operation = Operation::Command(bytes);
         let mut attempts = self.dispatcher().attempts(&operation);
-        decode(self.dispatcher().send(group, operation, &mut attempts).await?, true)
+        decode(
+            self.dispatcher()
+                .send(group, operation, &mut attempts)
+                .await?,
+            true,
+        )
     }
 
     /// Runs a linearizable query in the partition of its keys. The result includes every write to them that was acknowledged before this
@@ -227,14 +254,26 @@ impl<S: Partition> RemotePartitions<S> {
         is_stale: bool,
     ) -> Result<S::Answer, Error> {
         let group = match &span {
-            Some(span) => self.map().partition_at(span).map(|partition| partition.group),
+            Some(span) => self
+                .map()
+                .partition_at(span)
+                .map(|partition| partition.group),
             None => self.group_of(S::query_keys(&query)),
         };
         let bytes = encode(&query)?;
         drop(query);
-        let operation = Operation::Query { is_stale, span, query: bytes };
+        let operation = Operation::Query {
+            is_stale,
+            span,
+            query: bytes,
+        };
         let mut attempts = self.dispatcher().attempts(&operation);
-        decode(self.dispatcher().send(group, operation, &mut attempts).await?, false)
+        decode(
+            self.dispatcher()
+                .send(group, operation, &mut attempts)
+                .await?,
+            false,
+        )
     }
 
     /// Returns the group of the first key.
@@ -249,13 +288,19 @@ fn encode(payload: &impl Payload) -> Result<Bytes, Error> {
 
 impl<S> Clone for RemotePartitions<S> {
     fn clone(&self) -> Self {
-        Self { shared: self.shared.clone(), admin: self.admin.clone(), machine: PhantomData }
+        Self {
+            shared: self.shared.clone(),
+            admin: self.admin.clone(),
+            machine: PhantomData,
+        }
     }
 }
 
 impl<S> fmt::Debug for RemotePartitions<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reachable = self.shared.dispatcher.directory().reachable_hosts();
-        f.debug_struct("RemotePartitions").field("reachable_hosts", &reachable).finish_non_exhaustive()
+        f.debug_struct("RemotePartitions")
+            .field("reachable_hosts", &reachable)
+            .finish_non_exhaustive()
     }
 }

@@ -23,18 +23,28 @@ pub(crate) struct ClusterClock {
 
 impl ClusterClock {
     pub(crate) fn new(local: Arc<dyn Clock>) -> Self {
-        Self { local, offsets_ms: Mutex::default(), offset_ms: AtomicI64::new(0) }
+        Self {
+            local,
+            offsets_ms: Mutex::default(),
+            offset_ms: AtomicI64::new(0),
+        }
     }
 
     /// Records the wall clock of `host`, and forgets the hosts that `map` no longer has.
     pub(crate) fn record(&self, host: NodeId, wall: LogTime, map: &Map) {
         let mut offsets = lock(&self.offsets_ms);
         offsets.retain(|known, _| map.hosts().any(|member| member == *known));
-        offsets.insert(host, i64::try_from(wall.0).unwrap_or(i64::MAX).saturating_sub(self.monotonic_ms()));
+        offsets.insert(
+            host,
+            i64::try_from(wall.0)
+                .unwrap_or(i64::MAX)
+                .saturating_sub(self.monotonic_ms()),
+        );
         let mut sorted: Vec<i64> = offsets.values().copied().collect();
         sorted.sort_unstable();
         // Of 2 middle values the lower is used: a partition corrects a time that is behind, but rejects a time that is ahead.
-        self.offset_ms.store(sorted[(sorted.len() - 1) / 2], Ordering::Relaxed);
+        self.offset_ms
+            .store(sorted[(sorted.len() - 1) / 2], Ordering::Relaxed);
     }
 
     fn monotonic_ms(&self) -> i64 {
@@ -51,7 +61,9 @@ impl Clock for ClusterClock {
         if self.local.wall_bound().is_some() {
             return self.local.wall();
         }
-        let wall = self.monotonic_ms().saturating_add(self.offset_ms.load(Ordering::Relaxed));
+        let wall = self
+            .monotonic_ms()
+            .saturating_add(self.offset_ms.load(Ordering::Relaxed));
         LogTime(wall.try_into().unwrap_or(0))
     }
 

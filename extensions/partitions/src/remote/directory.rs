@@ -58,26 +58,36 @@ impl Directory {
             payload_bytes_max: 0,
             settings: Bytes::new(),
         };
-        seeds.iter().for_each(|address| directory.endpoint(address).is_seed = true);
+        seeds
+            .iter()
+            .for_each(|address| directory.endpoint(address).is_seed = true);
         directory
     }
 
     fn endpoint(&mut self, address: &str) -> &mut Endpoint {
         let address: Arc<str> = address.into();
-        self.endpoints.entry(address.clone()).or_insert_with(|| Endpoint {
-            target: Target { connection: (self.connector)(&address), address },
-            host: None,
-            is_seed: false,
-            is_healthy: false,
-            last_choice: 0,
-        })
+        self.endpoints
+            .entry(address.clone())
+            .or_insert_with(|| Endpoint {
+                target: Target {
+                    connection: (self.connector)(&address),
+                    address,
+                },
+                host: None,
+                is_seed: false,
+                is_healthy: false,
+                last_choice: 0,
+            })
     }
 
     /// Returns all known addresses, those of healthy endpoints first.
     pub(crate) fn addresses(&self) -> Vec<String> {
         let mut endpoints: Vec<_> = self.endpoints.iter().collect();
         endpoints.sort_by_key(|(_, endpoint)| !endpoint.is_healthy);
-        endpoints.into_iter().map(|(address, _)| address.to_string()).collect()
+        endpoints
+            .into_iter()
+            .map(|(address, _)| address.to_string())
+            .collect()
     }
 
     /// Returns the endpoint for the next attempt. Prefers a healthy endpoint, then an endpoint that the request has tried less often, then
@@ -86,10 +96,22 @@ impl Directory {
         let leader = group.and_then(|group| self.leaders.get(&group).copied());
         let placement = group.and_then(|group| self.map.placement(group));
         let best = self.endpoints.values_mut().min_by_key(|endpoint| {
-            let tries = tried.iter().filter(|address| **address == endpoint.target.address).count();
+            let tries = tried
+                .iter()
+                .filter(|address| **address == endpoint.target.address)
+                .count();
             let is_leader = leader.is_some() && endpoint.host == leader;
-            let is_replica = endpoint.host.zip(placement).is_some_and(|(host, it)| it.is_settled_on(host));
-            (!endpoint.is_healthy, tries, !is_leader, !is_replica, endpoint.last_choice)
+            let is_replica = endpoint
+                .host
+                .zip(placement)
+                .is_some_and(|(host, it)| it.is_settled_on(host));
+            (
+                !endpoint.is_healthy,
+                tries,
+                !is_leader,
+                !is_replica,
+                endpoint.last_choice,
+            )
         })?;
         self.choices += 1;
         best.last_choice = self.choices;
@@ -98,19 +120,29 @@ impl Directory {
 
     /// Returns the endpoints that are not known to be healthy.
     pub(crate) fn unhealthy(&self) -> Vec<Target> {
-        self.endpoints.values().filter(|it| !it.is_healthy).map(|it| it.target.clone()).collect()
+        self.endpoints
+            .values()
+            .filter(|it| !it.is_healthy)
+            .map(|it| it.target.clone())
+            .collect()
     }
 
     /// Returns the healthy endpoint at `position` modulo the number of healthy endpoints.
     pub(crate) fn healthy_at(&self, position: usize) -> Option<Target> {
         let healthy = || self.endpoints.values().filter(|it| it.is_healthy);
-        healthy().nth(position.checked_rem(healthy().count())?).map(|it| it.target.clone())
+        healthy()
+            .nth(position.checked_rem(healthy().count())?)
+            .map(|it| it.target.clone())
     }
 
     /// Returns the hosts that have a healthy endpoint, sorted by ID.
     pub(crate) fn reachable_hosts(&self) -> Vec<NodeId> {
-        let mut hosts: Vec<_> =
-            self.endpoints.values().filter(|it| it.is_healthy).filter_map(|it| it.host).collect();
+        let mut hosts: Vec<_> = self
+            .endpoints
+            .values()
+            .filter(|it| it.is_healthy)
+            .filter_map(|it| it.host)
+            .collect();
         hosts.sort_unstable();
         hosts.dedup();
         hosts
@@ -132,12 +164,16 @@ impl Directory {
             self.cluster = description.cluster.or(sent);
         }
         self.permission = description.role.into();
-        (self.payload_bytes_max, self.settings) = (description.payload_bytes_max, description.settings);
+        (self.payload_bytes_max, self.settings) =
+            (description.payload_bytes_max, description.settings);
         if let Some(map) = description.map.filter(|map| map.epoch() > self.map.epoch()) {
             let is_member = |host| map.hosts().any(|member| member == host);
-            self.endpoints.retain(|_, endpoint| endpoint.is_seed || endpoint.host.is_some_and(is_member));
-            self.leaders
-                .retain(|group, leader| map.placement(*group).is_some_and(|it| it.has_replica_on(*leader)));
+            self.endpoints
+                .retain(|_, endpoint| endpoint.is_seed || endpoint.host.is_some_and(is_member));
+            self.leaders.retain(|group, leader| {
+                map.placement(*group)
+                    .is_some_and(|it| it.has_replica_on(*leader))
+            });
             self.map = Arc::new(map);
         }
     }
@@ -147,8 +183,11 @@ impl Directory {
     pub(crate) fn record_addresses(&mut self, addresses: &Addresses) {
         let (reachable, map) = (self.reachable_hosts(), self.map.clone());
         for host in map.hosts().filter(|host| !reachable.contains(host)) {
-            let Some(address) = addresses.get(&host) else { continue };
-            self.endpoints.retain(|known, it| it.is_seed || it.host != Some(host) || **known == **address);
+            let Some(address) = addresses.get(&host) else {
+                continue;
+            };
+            self.endpoints
+                .retain(|known, it| it.is_seed || it.host != Some(host) || **known == **address);
             self.endpoint(address).host.get_or_insert(host);
         }
     }

@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use consensus_api::internal::{lock};
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::internal::{Backoff, FailureKind, Retry, RetrySafety};
 use consensus_api::{Clock, ClusterId, GroupId, Payload, Time};
 use futures::StreamExt;
@@ -43,7 +43,10 @@ pub(super) struct FailedAttempt {
 
 impl From<Error> for FailedAttempt {
     fn from(error: Error) -> Self {
-        Self { kind: remote_failure_kind(&error), error }
+        Self {
+            kind: remote_failure_kind(&error),
+            error,
+        }
     }
 }
 
@@ -59,7 +62,12 @@ pub(crate) struct Dispatcher {
 impl Dispatcher {
     pub(crate) fn new(directory: Directory, clock: Arc<dyn Clock>, config: RemoteConfig) -> Self {
         let clock = Arc::new(ClusterClock::new(clock));
-        Self { config, clock, directory: Mutex::new(directory), fetching: tokio::sync::Mutex::default() }
+        Self {
+            config,
+            clock,
+            directory: Mutex::new(directory),
+            fetching: tokio::sync::Mutex::default(),
+        }
     }
 
     pub(crate) fn directory(&self) -> MutexGuard<'_, Directory> {
@@ -75,7 +83,11 @@ impl Dispatcher {
     pub(crate) fn attempts(&self, operation: &Operation) -> Attempts {
         let deadline = self.clock.now() + self.config.request_timeout;
         let retry = Retry::new(retry_safety(operation), deadline, BACKOFF).first_retry_immediate();
-        Attempts { retry, timeout: self.config.attempt_timeout, tried: Vec::new() }
+        Attempts {
+            retry,
+            timeout: self.config.attempt_timeout,
+            tried: Vec::new(),
+        }
     }
 
     /// Probes all configured addresses concurrently, until a host responds. Fails at once if all of them reject this client.
@@ -84,12 +96,19 @@ impl Dispatcher {
         let mut retry = Retry::new(RetrySafety::ReadOnly, deadline, CONNECT_BACKOFF);
         loop {
             let seeds = self.directory().unhealthy();
-            let probe = |seed| self.probe(seed, deadline.min(self.clock.now() + self.config.attempt_timeout));
+            let probe = |seed| {
+                self.probe(
+                    seed,
+                    deadline.min(self.clock.now() + self.config.attempt_timeout),
+                )
+            };
             let mut probes: FuturesUnordered<_> = seeds.iter().map(probe).collect();
             let mut reasons = Vec::new();
             let mut is_rejected = true;
             while let Some(outcome) = probes.next().await {
-                let Err(FailedAttempt { kind, error }) = outcome else { return Ok(()) };
+                let Err(FailedAttempt { kind, error }) = outcome else {
+                    return Ok(());
+                };
                 is_rejected &= kind == FailureKind::HandshakeFailed;
                 reasons.push(reason_of(error));
             }
@@ -97,7 +116,12 @@ impl Dispatcher {
             if is_rejected {
                 return Err(Error::refused(reason));
             }
-            self.back_off(&mut retry, FailureKind::Unavailable, Error::unavailable(reason)).await?;
+            self.back_off(
+                &mut retry,
+                FailureKind::Unavailable,
+                Error::unavailable(reason),
+            )
+            .await?;
         }
     }
 
@@ -131,28 +155,51 @@ impl Dispatcher {
 
     /// Records a failed attempt, and waits until the next attempt is due. Returns the error of the
     /// request if there is no next attempt.
-    async fn back_off(&self, retry: &mut Retry<Error>, kind: FailureKind, error: Error) -> Result<(), Error> {
+    async fn back_off(
+        &self,
+        retry: &mut Retry<Error>,
+        kind: FailureKind,
+        error: Error,
+    ) -> Result<(), Error> {
         let delay = retry.record(kind, error, self.clock.now())?;
         sleep(&*self.clock, delay).await;
         retry.check_deadline(self.clock.now())
     }
 
     /// Returns the request for `operation`. Checks the size, because a host closes the connection at an oversized request.
-    pub(super) fn request(&self, group: Option<GroupId>, operation: Operation) -> Result<Request, Error> {
+    pub(super) fn request(
+        &self,
+        group: Option<GroupId>,
+        operation: Operation,
+    ) -> Result<Request, Error> {
         let directory = self.directory();
         if operation.payload_bytes() > directory.payload_bytes_max {
-            return Err(Error::too_large(operation.payload_bytes(), directory.payload_bytes_max));
+            return Err(Error::too_large(
+                operation.payload_bytes(),
+                directory.payload_bytes_max,
+            ));
         }
-        Ok(Request { cluster: directory.cluster, group, operation })
+        Ok(Request {
+            cluster: directory.cluster,
+            group,
+            operation,
+        })
     }
 
     /// Sends `request` to the best host once.
-    async fn attempt(&self, request: &Request, attempts: &mut Attempts) -> Result<Bytes, FailedAttempt> {
+    async fn attempt(
+        &self,
+        request: &Request,
+        attempts: &mut Attempts,
+    ) -> Result<Bytes, FailedAttempt> {
         let target = self.directory().choose(request.group, &attempts.tried);
-        let target =
-            target.ok_or_else(|| Error::refused("the client knows no host; configure an address"))?;
+        let target = target
+            .ok_or_else(|| Error::refused("the client knows no host; configure an address"))?;
         attempts.tried.push(target.address.clone());
-        let deadline = attempts.retry.deadline().min(self.clock.now() + attempts.timeout);
+        let deadline = attempts
+            .retry
+            .deadline()
+            .min(self.clock.now() + attempts.timeout);
         let outcome = self.send_to(&target, request, deadline).await;
         if self.clock.now() >= deadline {
             let timeouts = Backoff::new(self.config.attempt_timeout, Duration::MAX);
@@ -168,7 +215,11 @@ impl Dispatcher {
         request: &Request,
         deadline: Time,
     ) -> Result<Bytes, FailedAttempt> {
-        let Response { epoch, leader, outcome } = self.call(target, request, deadline).await?;
+        let Response {
+            epoch,
+            leader,
+            outcome,
+        } = self.call(target, request, deadline).await?;
         if let Some(group) = request.group {
             self.directory().record_leader(group, leader);
         }
@@ -192,7 +243,9 @@ impl Dispatcher {
             let _fetching = self.fetching.lock().await;
             if self.directory().map.epoch() < epoch {
                 // After a failure the caller gets `Apart` again, from another host.
-                let _ = self.probe(target, self.clock.now() + self.config.attempt_timeout).await;
+                let _ = self
+                    .probe(target, self.clock.now() + self.config.attempt_timeout)
+                    .await;
             }
         };
         unless(sleep_until(&*self.clock, deadline), fetch).await;
@@ -206,7 +259,11 @@ impl Dispatcher {
         deadline: Time,
     ) -> Result<Response, FailedAttempt> {
         use consensus_api::Error as CallError;
-        let response = unless(sleep_until(&*self.clock, deadline), target.connection.call(request)).await;
+        let response = unless(
+            sleep_until(&*self.clock, deadline),
+            target.connection.call(request),
+        )
+        .await;
         let failed = match response {
             Some(Ok(response)) => return Ok(response),
             Some(Err(error)) => {
@@ -233,12 +290,18 @@ impl Dispatcher {
         operation: Operation,
         deadline: Time,
     ) -> Result<T, FailedAttempt> {
-        let request = Request { cluster, group: None, operation };
+        let request = Request {
+            cluster,
+            group: None,
+            operation,
+        };
         let outcome = self.call(target, &request, deadline).await?.outcome;
-        outcome.and_then(|result| decode(result, false)).map_err(|error| {
-            self.directory().record_health(&target.address, false);
-            error.into()
-        })
+        outcome
+            .and_then(|result| decode(result, false))
+            .map_err(|error| {
+                self.directory().record_health(&target.address, false);
+                error.into()
+            })
     }
 
     /// Fetches a host's description, with its map if that map is newer. Success marks the endpoint as healthy.
@@ -247,8 +310,14 @@ impl Dispatcher {
             let directory = self.directory();
             (directory.cluster, directory.map.epoch())
         };
-        let description: Description =
-            self.ask(target, cluster, Operation::Describe { known_epoch }, deadline).await?;
+        let description: Description = self
+            .ask(
+                target,
+                cluster,
+                Operation::Describe { known_epoch },
+                deadline,
+            )
+            .await?;
         let (host, wall, mut directory) = (description.host, description.wall, self.directory());
         directory.record_description(&target.address, cluster, description);
         self.clock.record(host, wall, &directory.map);
@@ -285,12 +354,16 @@ impl Dispatcher {
         let (cluster, is_complete) = {
             let directory = self.directory();
             let reachable = directory.reachable_hosts();
-            (directory.cluster, directory.map.hosts().all(|host| reachable.contains(&host)))
+            (
+                directory.cluster,
+                directory.map.hosts().all(|host| reachable.contains(&host)),
+            )
         };
         let deadline = self.clock.now() + self.config.attempt_timeout;
         if !is_complete
-            && let Ok(addresses) =
-                self.ask::<Addresses>(target, cluster, Operation::Addresses, deadline).await
+            && let Ok(addresses) = self
+                .ask::<Addresses>(target, cluster, Operation::Addresses, deadline)
+                .await
         {
             self.directory().record_addresses(&addresses);
         }
@@ -301,7 +374,10 @@ impl Dispatcher {
 pub(crate) fn decode<T: Payload>(result: Bytes, is_command: bool) -> Result<T, Error> {
     T::decode(result).map_err(|error| {
         let remedy = "build the client and the hosts with the same types";
-        Error::undeliverable(is_command, format!("the host's response does not decode ({error}); {remedy}"))
+        Error::undeliverable(
+            is_command,
+            format!("the host's response does not decode ({error}); {remedy}"),
+        )
     })
 }
 
@@ -314,5 +390,9 @@ fn retry_safety(operation: &Operation) -> RetrySafety {
     }
     let mut has_effect = operation.is_command();
     has_effect &= !mutated("remote/unknown-outcome-forgotten");
-    if has_effect { RetrySafety::Idempotent } else { RetrySafety::ReadOnly }
+    if has_effect {
+        RetrySafety::Idempotent
+    } else {
+        RetrySafety::ReadOnly
+    }
 }

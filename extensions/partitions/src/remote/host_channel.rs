@@ -22,23 +22,36 @@ impl HostChannel {
     /// Returns a channel to the best host for `group`, or `None` if the client knows no host.
     pub(super) fn open(dispatcher: Arc<Dispatcher>, group: Option<GroupId>) -> Option<Self> {
         let target = dispatcher.directory().choose(group, &[])?;
-        Some(Self { dispatcher, target, group })
+        Some(Self {
+            dispatcher,
+            target,
+            group,
+        })
     }
 
     /// Sends `request` at most once, and waits for the response until `deadline` on the client's clock.
     ///
     /// # Errors
     /// An [`Error`]; [`Error::may_have_happened`] tells whether the host may have executed the request.
-    pub async fn call<T: Payload>(&self, request: impl Payload, deadline: Time) -> Result<T, Error> {
+    pub async fn call<T: Payload>(
+        &self,
+        request: impl Payload,
+        deadline: Time,
+    ) -> Result<T, Error> {
         let operation = Operation::Call(request.into_bytes().map_err(Error::unreadable)?);
         let request = self.dispatcher.request(self.group, operation)?;
-        let result = self.dispatcher.send_to(&self.target, &request, deadline).await;
+        let result = self
+            .dispatcher
+            .send_to(&self.target, &request, deadline)
+            .await;
         decode(result.map_err(|failed| failed.error)?, true)
     }
 }
 
 impl fmt::Debug for HostChannel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("HostChannel").field("address", &self.target.address).finish_non_exhaustive()
+        f.debug_struct("HostChannel")
+            .field("address", &self.target.address)
+            .finish_non_exhaustive()
     }
 }

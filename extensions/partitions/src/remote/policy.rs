@@ -51,7 +51,8 @@ pub(crate) trait AnyPolicy: Send + Sync {
 
 impl<S: Partition> AnyPolicy for Box<dyn ClientPolicy<S>> {
     fn permission(&self, command: Bytes) -> Permission {
-        S::Command::decode(command).map_or(Permission::Write, |command| (**self).permission(&command))
+        S::Command::decode(command)
+            .map_or(Permission::Write, |command| (**self).permission(&command))
     }
 
     fn rewrite(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error> {

@@ -36,7 +36,11 @@ pub(crate) enum Operation {
     /// Requests the [`Addresses`].
     Addresses,
     /// Runs a query. With a `span`, the query is routed by that span instead of its keys.
-    Query { is_stale: bool, span: Option<Span>, query: Bytes },
+    Query {
+        is_stale: bool,
+        span: Option<Span>,
+        query: Bytes,
+    },
     /// Executes a command without detecting duplicates. The client must not send the command again after an unknown outcome.
     Command(Bytes),
     /// Executes a command unless its partition has applied a command with this ID. The result is a [`Once`](crate::shard::once::Once).
@@ -53,13 +57,18 @@ impl Operation {
             Self::Query { query: payload, .. }
             | Self::Command(payload)
             | Self::Call(payload)
-            | Self::CommandOnce { command: payload, .. } => payload.len(),
+            | Self::CommandOnce {
+                command: payload, ..
+            } => payload.len(),
         }
     }
 
     /// Returns true if the operation may change the state of a partition.
     pub(crate) const fn is_command(&self) -> bool {
-        matches!(self, Self::Command(_) | Self::CommandOnce { .. } | Self::Call(_))
+        matches!(
+            self,
+            Self::Command(_) | Self::CommandOnce { .. } | Self::Call(_)
+        )
     }
 }
 

@@ -32,7 +32,10 @@ pub(crate) struct InFlight<'a> {
 
 impl Sequences {
     pub(crate) fn new(client: u128) -> Self {
-        Self { client, state: Mutex::default() }
+        Self {
+            client,
+            state: Mutex::default(),
+        }
     }
 
     /// Numbers a new command, which is issued at `wall`.
@@ -46,7 +49,15 @@ impl Sequences {
             acknowledged = sequence;
         }
         let issued_ms = wall.0.saturating_add_signed(state.offset_ms);
-        InFlight { sequences: self, id: RequestId { client: self.client, sequence, acknowledged, issued_ms } }
+        InFlight {
+            sequences: self,
+            id: RequestId {
+                client: self.client,
+                sequence,
+                acknowledged,
+                issued_ms,
+            },
+        }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -36,16 +36,28 @@ pub(crate) struct Service {
 
 impl Service {
     pub(crate) fn new(partitions: AnyPartitions, policy: Option<Box<dyn AnyPolicy>>) -> Self {
-        Self { partitions, policy, addresses: Mutex::default(), _health_check: None }
+        Self {
+            partitions,
+            policy,
+            addresses: Mutex::default(),
+            _health_check: None,
+        }
     }
 
     /// Keeps `check` registered until this service is dropped.
     pub(crate) fn with_health_check(self, check: Arc<HealthCheck>) -> Self {
-        Self { _health_check: Some(check), ..self }
+        Self {
+            _health_check: Some(check),
+            ..self
+        }
     }
 
     fn payload_bytes_max(&self) -> usize {
-        self.partitions.context().map_replica().command_bytes_max().max(PAYLOAD_BYTES_MIN)
+        self.partitions
+            .context()
+            .map_replica()
+            .command_bytes_max()
+            .max(PAYLOAD_BYTES_MIN)
     }
 
     /// Fails if the client has connected to another cluster. Returns the ID of this host's cluster.
@@ -56,12 +68,16 @@ impl Service {
         let context = self.partitions.context();
         let (host, own) = (context.id, context.map_replica().cluster_id());
         let is_probe = matches!(request.operation, Operation::Describe { .. });
-        match request.cluster.zip(own).filter(|(expected, own)| expected != own) {
+        match request
+            .cluster
+            .zip(own)
+            .filter(|(expected, own)| expected != own)
+        {
             None => Ok(own),
             Some((expected, _)) if context.had_cluster_id(expected) && is_probe => Ok(own),
-            Some((expected, _)) if context.had_cluster_id(expected) => {
-                Err(Error::unavailable("the map was recovered, and this client lacks the new cluster ID"))
-            }
+            Some((expected, _)) if context.had_cluster_id(expected) => Err(Error::unavailable(
+                "the map was recovered, and this client lacks the new cluster ID",
+            )),
             Some((expected, own)) => Err(Error::unavailable(format!(
                 "host {host} belongs to the cluster {own}, and this client has connected to {expected}; check the addresses, or create a \
                  new client if the cluster was restored or its map was recovered"
@@ -77,17 +93,24 @@ impl Service {
                 encoded(&self.describe(cluster, known_epoch, granted).await?, false)
             }
             Operation::Addresses => encoded(&self.addresses().await, false),
-            Operation::Query { is_stale, span, query } => {
-                let bytes = query_bytes(&Raw(query), span.as_ref(), is_stale).map_err(Error::unreadable)?;
+            Operation::Query {
+                is_stale,
+                span,
+                query,
+            } => {
+                let bytes =
+                    query_bytes(&Raw(query), span.as_ref(), is_stale).map_err(Error::unreadable)?;
                 router.route_encoded(RequestKind::Query, bytes).await
             }
             Operation::Command(command) => {
-                let bytes =
-                    command_bytes(&Raw(self.rewrite(command, granted)?)).map_err(Error::unreadable)?;
+                let bytes = command_bytes(&Raw(self.rewrite(command, granted)?))
+                    .map_err(Error::unreadable)?;
                 router.route_encoded(RequestKind::Command, bytes).await
             }
             Operation::CommandOnce { id, command } => {
-                router.propose_once(id, &self.rewrite(command, granted)?).await
+                router
+                    .propose_once(id, &self.rewrite(command, granted)?)
+                    .await
             }
             Operation::Call(request) => match &self.policy {
                 Some(policy) => policy.call(request).await,
@@ -98,13 +121,17 @@ impl Service {
 
     /// Returns the permission that an encoded command requires. A command that does not decode is refused later.
     fn permission_of(&self, command: &Bytes) -> Permission {
-        let Some(policy) = &self.policy else { return Permission::Write };
+        let Some(policy) = &self.policy else {
+            return Permission::Write;
+        };
         policy.permission(command.clone())
     }
 
     /// Applies the policy to an encoded command.
     fn rewrite(&self, command: Bytes, granted: Permission) -> Result<Bytes, Error> {
-        let Some(policy) = &self.policy else { return Ok(command) };
+        let Some(policy) = &self.policy else {
+            return Ok(command);
+        };
         policy.rewrite(command, granted)
     }
 
@@ -123,7 +150,11 @@ impl Service {
             wall: context.clock.wall(),
             role: granted.into(),
             payload_bytes_max: self.payload_bytes_max(),
-            settings: self.policy.as_ref().map(|policy| policy.settings()).unwrap_or_default(),
+            settings: self
+                .policy
+                .as_ref()
+                .map(|policy| policy.settings())
+                .unwrap_or_default(),
             map: (map.epoch() > known_epoch).then(|| Map::clone(&map)),
         })
     }
@@ -134,7 +165,8 @@ impl Service {
         let mut cached = self.addresses.lock().await;
         if context.clock.now() >= cached.1 {
             let members = context.map_replica().health().await.members.into_iter();
-            let addresses = members.filter_map(|member| Some((member.node, member.client_address?)));
+            let addresses =
+                members.filter_map(|member| Some((member.node, member.client_address?)));
             *cached = (addresses.collect(), context.after(ADDRESSES_MAX_AGE));
         }
         cached.0.clone()
@@ -150,10 +182,14 @@ impl Extension for Service {
 
     fn permission(&self, request: &Request) -> Permission {
         match &request.operation {
-            Operation::Describe { .. } | Operation::Addresses | Operation::Query { .. } => Permission::Read,
+            Operation::Describe { .. } | Operation::Addresses | Operation::Query { .. } => {
+                Permission::Read
+            }
             Operation::Command(command) => self.permission_of(command),
             // The partition stores a record of the command, whatever the command does.
-            Operation::CommandOnce { command, .. } => self.permission_of(command).max(Permission::Write),
+            Operation::CommandOnce { command, .. } => {
+                self.permission_of(command).max(Permission::Write)
+            }
             Operation::Call(_) => Permission::Write,
         }
     }
@@ -162,6 +198,10 @@ impl Extension for Service {
         let (group, context) = (request.group, self.partitions.context());
         let outcome = self.execute(request, granted).await;
         let leader = group.and_then(|group| context.leader_of(group));
-        Response { epoch: context.latest.get().epoch(), leader, outcome }
+        Response {
+            epoch: context.latest.get().epoch(),
+            leader,
+            outcome,
+        }
     }
 }

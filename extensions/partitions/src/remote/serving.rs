@@ -60,16 +60,27 @@ impl<S: Partition> Partitions<S> {
     ///
     /// # Errors
     /// As for [`serve`](Self::serve).
-    pub fn serve_with(&self, listener: &ClientListener, policy: impl ClientPolicy<S>) -> Result<(), Error> {
+    pub fn serve_with(
+        &self,
+        listener: &ClientListener,
+        policy: impl ClientPolicy<S>,
+    ) -> Result<(), Error> {
         let policy: Box<dyn ClientPolicy<S>> = Box::new(policy);
-        self.with_type::<Erased>().add_to(listener, Some(Box::new(policy)))
+        self.with_type::<Erased>()
+            .add_to(listener, Some(Box::new(policy)))
     }
 }
 
 impl AnyPartitions {
-    fn add_to(&self, listener: &ClientListener, policy: Option<Box<dyn AnyPolicy>>) -> Result<(), Error> {
-        let ((cluster, host), own_cluster) =
-            (listener.member(), self.context().map_replica().cluster().clone());
+    fn add_to(
+        &self,
+        listener: &ClientListener,
+        policy: Option<Box<dyn AnyPolicy>>,
+    ) -> Result<(), Error> {
+        let ((cluster, host), own_cluster) = (
+            listener.member(),
+            self.context().map_replica().cluster().clone(),
+        );
         if (cluster, host) != (&own_cluster, self.id()) {
             return Err(Error::refused(format!(
                 "the listener belongs to host {host} of {cluster}, not to host {} of {own_cluster}; open a listener on this host",
@@ -77,12 +88,15 @@ impl AnyPartitions {
             )));
         }
         let (map, shards) = (self.clone(), self.clone());
-        listener
-            .add_managed_groups(move |group| (group == GroupId::ZERO).then(|| map.context().map_replica()));
+        listener.add_managed_groups(move |group| {
+            (group == GroupId::ZERO).then(|| map.context().map_replica())
+        });
         listener.add_managed_groups(move |group| Some(shards.context().replica(group)?.erased()));
         listener.add_extension(AdminService(self.clone()));
         let health_check: Arc<HealthCheck> = Arc::new(listener.health_check());
-        self.context().map_replica_mut().add_health_check(&health_check);
+        self.context()
+            .map_replica_mut()
+            .add_health_check(&health_check);
         listener.add_extension(Service::new(self.clone(), policy).with_health_check(health_check));
         Ok(())
     }

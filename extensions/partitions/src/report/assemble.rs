@@ -9,8 +9,8 @@ use crate::map::{Map, MapEntry};
 use crate::mutation::mutated;
 use crate::report::sample::{Page, ReplicaSample};
 use crate::report::{
-    GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole, Report,
-    SplitReport,
+    GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole,
+    Report, SplitReport,
 };
 
 /// For each host, all its replicas, or its state if it has not sent them. A missing host counts as unreachable.
@@ -18,7 +18,11 @@ pub(super) type Responses = BTreeMap<NodeId, Result<Page, HostState>>;
 
 pub(super) fn assemble(reporter: NodeId, map: &Map, responses: &Responses) -> Report {
     let samples = Samples { map, responses };
-    let partitions: Vec<_> = map.partitions().iter().map(|entry| samples.partition(entry)).collect();
+    let partitions: Vec<_> = map
+        .partitions()
+        .iter()
+        .map(|entry| samples.partition(entry))
+        .collect();
     let mut hosts: BTreeMap<_, _> = map.hosts().map(|id| (id, samples.host(id))).collect();
     for PartitionReport { group, bytes, .. } in &partitions {
         for replica in &group.replicas {
@@ -30,7 +34,9 @@ pub(super) fn assemble(reporter: NodeId, map: &Map, responses: &Responses) -> Re
         }
     }
     let voters = samples.group(GroupId::ZERO);
-    let planner = voters.leader.and_then(|leader| samples.page(leader)?.planner.clone());
+    let planner = voters
+        .leader
+        .and_then(|leader| samples.page(leader)?.planner.clone());
     Report {
         reporter,
         epoch: map.epoch(),
@@ -61,7 +67,11 @@ impl Samples<'_> {
 
     fn sample(&self, host: NodeId, group: GroupId) -> Option<&ReplicaSample> {
         let replicas = &self.page(host)?.replicas;
-        replicas.get(replicas.binary_search_by_key(&group, |replica| replica.group).ok()?)
+        replicas.get(
+            replicas
+                .binary_search_by_key(&group, |replica| replica.group)
+                .ok()?,
+        )
     }
 
     fn host(&self, id: NodeId) -> HostReport {
@@ -88,37 +98,60 @@ impl Samples<'_> {
             ))
         });
         let rate = |count: fn(&ReplicaSample) -> u64| {
-            samples.clone().fold(0.0, |sum, (sample, seconds)| sum + count(sample) as f64 / seconds)
+            samples.clone().fold(0.0, |sum, (sample, seconds)| {
+                sum + count(sample) as f64 / seconds
+            })
         };
-        let sizes = samples.clone().filter_map(|(sample, _)| Some((sample.applied, sample.bytes?)));
+        let sizes = samples
+            .clone()
+            .filter_map(|(sample, _)| Some((sample.applied, sample.bytes?)));
         // Followers report no impediments.
-        let newest =
-            samples.clone().max_by_key(|(sample, _)| (sample.role == ReplicaRole::Leader, sample.applied));
+        let newest = samples
+            .clone()
+            .max_by_key(|(sample, _)| (sample.role == ReplicaRole::Leader, sample.applied));
         PartitionReport {
             span: entry.span.clone(),
-            split: entry
-                .split
-                .as_ref()
-                .map(|it| SplitReport { at: it.at.clone(), group: self.group(it.group) }),
+            split: entry.split.as_ref().map(|it| SplitReport {
+                at: it.at.clone(),
+                group: self.group(it.group),
+            }),
             bytes: sizes.max().map(|(_, bytes)| bytes),
             writes_per_second: rate(|sample| sample.requests.writes),
             reads_per_second: rate(|sample| sample.requests.reads),
-            stuck_locks: samples.clone().map(|(sample, _)| sample.stuck_locks).max().unwrap_or_default(),
-            impediments: newest.map(|(sample, _)| sample.impediments.clone()).unwrap_or_default(),
+            stuck_locks: samples
+                .clone()
+                .map(|(sample, _)| sample.stuck_locks)
+                .max()
+                .unwrap_or_default(),
+            impediments: newest
+                .map(|(sample, _)| sample.impediments.clone())
+                .unwrap_or_default(),
             group,
         }
     }
 
     fn group(&self, id: GroupId) -> GroupReport {
         let placement = self.map.placement(id);
-        let mut hosts: BTreeSet<NodeId> = placement.into_iter().flat_map(Placement::replicas).collect();
-        let samples: Vec<&ReplicaSample> = hosts.iter().filter_map(|host| self.sample(*host, id)).collect();
+        let mut hosts: BTreeSet<NodeId> = placement
+            .into_iter()
+            .flat_map(Placement::replicas)
+            .collect();
+        let samples: Vec<&ReplicaSample> = hosts
+            .iter()
+            .filter_map(|host| self.sample(*host, id))
+            .collect();
         let is_joining = |host: &NodeId| placement.is_some_and(|it| it.joining().contains(host));
         // The most advanced replica knows the voters best. Without any, the map does.
         let members = samples.iter().filter(|sample| !sample.voters.is_empty());
-        let voters = match members.max_by_key(|sample| (sample.commit, sample.role == ReplicaRole::Leader)) {
+        let voters = match members
+            .max_by_key(|sample| (sample.commit, sample.role == ReplicaRole::Leader))
+        {
             Some(sample) => sample.voters.clone(),
-            None => hosts.iter().copied().filter(|host| !is_joining(host)).collect(),
+            None => hosts
+                .iter()
+                .copied()
+                .filter(|host| !is_joining(host))
+                .collect(),
         };
         hosts.extend(&voters);
         let replica = |host: NodeId| {
@@ -126,7 +159,10 @@ impl Samples<'_> {
             let (role, problem) = match sample {
                 Some(sample) => (sample.role, sample.problem.clone()),
                 None if self.state(host) != HostState::Up => (ReplicaRole::Unknown, None),
-                None => (ReplicaRole::Down, Some("the host has not started the replica".to_owned())),
+                None => (
+                    ReplicaRole::Down,
+                    Some("the host has not started the replica".to_owned()),
+                ),
             };
             ReplicaReport {
                 host,
@@ -140,8 +176,10 @@ impl Samples<'_> {
             }
         };
         let replicas: Vec<ReplicaReport> = hosts.iter().copied().map(replica).collect();
-        let (leader, copies) =
-            (leader_among(&samples, &replicas), placement.map_or(0, |it| it.hosts().len()));
+        let (leader, copies) = (
+            leader_among(&samples, &replicas),
+            placement.map_or(0, |it| it.hosts().len()),
+        );
         let health = self.health(&replicas, copies, leader.is_some());
         GroupReport {
             id,
@@ -156,9 +194,15 @@ impl Samples<'_> {
     /// Returns the health of a group. A voter on a host without statistics is assumed to work.
     fn health(&self, replicas: &[ReplicaReport], copies: usize, has_leader: bool) -> GroupHealth {
         let voters = replicas.iter().filter(|replica| replica.is_voter);
-        let unknown =
-            voters.clone().filter(|voter| self.state(voter.host) == HostState::NoStatistics).count();
-        let working = voters.clone().filter(|voter| voter.is_working_voter()).count() + unknown;
+        let unknown = voters
+            .clone()
+            .filter(|voter| self.state(voter.host) == HostState::NoStatistics)
+            .count();
+        let working = voters
+            .clone()
+            .filter(|voter| voter.is_working_voter())
+            .count()
+            + unknown;
         let mut lacks_copies = working < copies;
         lacks_copies &= !mutated("report/dead-voter-counted");
         if 2 * working <= voters.count() {
@@ -178,15 +222,27 @@ impl Samples<'_> {
 /// Returns the number of committed entries that the replica on `host` has not applied, or not stored. A replica applies entries from
 /// memory, so only the leader notices that its disk hangs.
 fn lag_of(host: NodeId, own: &ReplicaSample, samples: &[&ReplicaSample]) -> u64 {
-    let unapplied = samples.iter().map(|sample| sample.commit.0.saturating_sub(own.applied.0));
-    let current = samples.iter().filter(|sample| sample.generation >= own.generation);
-    let unsynced = current.flat_map(|sample| &sample.unsynced).filter(|(peer, _)| *peer == host);
-    unapplied.chain(unsynced.map(|(_, entries)| *entries)).max().unwrap_or_default()
+    let unapplied = samples
+        .iter()
+        .map(|sample| sample.commit.0.saturating_sub(own.applied.0));
+    let current = samples
+        .iter()
+        .filter(|sample| sample.generation >= own.generation);
+    let unsynced = current
+        .flat_map(|sample| &sample.unsynced)
+        .filter(|(peer, _)| *peer == host);
+    unapplied
+        .chain(unsynced.map(|(_, entries)| *entries))
+        .max()
+        .unwrap_or_default()
 }
 
 /// Returns the leader of the highest generation that any replica knows, unless that leader itself reports another role.
 fn leader_among(samples: &[&ReplicaSample], replicas: &[ReplicaReport]) -> Option<NodeId> {
-    let (_, leader) = samples.iter().filter_map(|sample| Some((sample.generation, sample.leader?))).max()?;
+    let (_, leader) = samples
+        .iter()
+        .filter_map(|sample| Some((sample.generation, sample.leader?)))
+        .max()?;
     let role = replicas.iter().find(|replica| replica.host == leader)?.role;
     matches!(role, ReplicaRole::Leader | ReplicaRole::Unknown).then_some(leader)
 }

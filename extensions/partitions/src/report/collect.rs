@@ -19,26 +19,48 @@ const PAGE_TIMEOUTS: u32 = 4;
 const REPLICAS_MAX: usize = 2 * Map::PARTITIONS_MAX;
 
 /// Returns a report, and the map that it describes. Measuring a size may take a snapshot, so `with_sizes` can omit the sizes.
-pub(crate) async fn collect(router: &Router, with_sizes: bool) -> Result<(Arc<Map>, Report), Error> {
+pub(crate) async fn collect(
+    router: &Router,
+    with_sizes: bool,
+) -> Result<(Arc<Map>, Report), Error> {
     let context = &*router.context;
-    let hosts: Vec<NodeId> =
-        context.known_map(context.after(context.config.request_deadline)).await?.hosts().collect();
-    let responses = join_all(hosts.iter().map(|host| sample_host(router, *host, with_sizes))).await;
+    let hosts: Vec<NodeId> = context
+        .known_map(context.after(context.config.request_deadline))
+        .await?
+        .hosts()
+        .collect();
+    let responses = join_all(
+        hosts
+            .iter()
+            .map(|host| sample_host(router, *host, with_sizes)),
+    )
+    .await;
     let responses: Responses = hosts.into_iter().zip(responses).collect::<BTreeMap<_, _>>();
     // The map is read last, so that a slow host does not make it stale.
     let map = context.latest.get();
     let mut report = assemble(context.id, &map, &responses);
-    let (members, mut zones) = (context.map_replica().status().membership, context.statistics.zones());
+    let (members, mut zones) = (
+        context.map_replica().status().membership,
+        context.statistics.zones(),
+    );
     for host in &mut report.hosts {
         if host.address.is_empty() {
-            members.address(host.id).unwrap_or_default().clone_into(&mut host.address);
+            members
+                .address(host.id)
+                .unwrap_or_default()
+                .clone_into(&mut host.address);
         }
         if host.state != HostState::Up {
             host.zone = zones.get(&host.id).cloned();
         }
     }
     zones.retain(|host, _| *host == context.id);
-    zones.extend(report.hosts.iter().filter_map(|host| Some((host.id, host.zone.clone()?))));
+    zones.extend(
+        report
+            .hosts
+            .iter()
+            .filter_map(|host| Some((host.id, host.zone.clone()?))),
+    );
     Ok((map, report))
 }
 
@@ -46,11 +68,17 @@ pub(crate) async fn collect(router: &Router, with_sizes: bool) -> Result<(Arc<Ma
 async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<Page, HostState> {
     let context = &*router.context;
     // Every release responds to a probe, and does so on the control lane.
-    context.presence_at(host, GroupId::ZERO).await.ok_or(HostState::Unreachable)?;
+    context
+        .presence_at(host, GroupId::ZERO)
+        .await
+        .ok_or(HostState::Unreachable)?;
     let request_page = async |first| {
         let deadline = context.after(context.config.probe_timeout * PAGE_TIMEOUTS);
         let sample = Sample { first, with_sizes };
-        let page = match router.call(host, SampleWithImpediments(sample), deadline).await {
+        let page = match router
+            .call(host, SampleWithImpediments(sample), deadline)
+            .await
+        {
             Ok((mut page, impediments)) => {
                 page.replicas
                     .iter_mut()
@@ -61,8 +89,10 @@ async fn sample_host(router: &Router, host: NodeId, with_sizes: bool) -> Result<
             Err(Error::Refused { .. }) => router.call(host, sample, deadline).await.ok(),
             Err(_) => None,
         };
-        let makes_progress =
-            |page: &Page| page.next.is_none_or(|next| next > first && !page.replicas.is_empty());
+        let makes_progress = |page: &Page| {
+            page.next
+                .is_none_or(|next| next > first && !page.replicas.is_empty())
+        };
         page.filter(makes_progress).ok_or(HostState::NoStatistics)
     };
     let mut all = request_page(GroupId::ZERO).await?;

@@ -186,12 +186,17 @@ pub enum ReplicaRole {
 impl Report {
     /// Returns the host with the id `id`.
     pub fn host(&self, id: NodeId) -> Option<&HostReport> {
-        self.hosts.get(self.hosts.binary_search_by_key(&id, |host| host.id).ok()?)
+        self.hosts
+            .get(self.hosts.binary_search_by_key(&id, |host| host.id).ok()?)
     }
 
     /// Returns the report with the field that its encoding lacks.
     pub(crate) fn with_impediments_apart(self) -> (Self, Vec<Vec<Impediment>>) {
-        let impediments = self.partitions.iter().map(|partition| partition.impediments.clone()).collect();
+        let impediments = self
+            .partitions
+            .iter()
+            .map(|partition| partition.impediments.clone())
+            .collect();
         (self, impediments)
     }
 
@@ -207,7 +212,9 @@ impl Report {
 
     /// Returns all groups: the map's group, the partitions' groups, and the new groups of splits in progress.
     pub fn groups(&self) -> impl Iterator<Item = &GroupReport> {
-        [&self.map].into_iter().chain(self.partitions.iter().flat_map(PartitionReport::groups))
+        [&self.map]
+            .into_iter()
+            .chain(self.partitions.iter().flat_map(PartitionReport::groups))
     }
 }
 
@@ -215,31 +222,51 @@ impl PartitionReport {
     /// Describes the bootstrap, the split and the move in progress. Returns `None` if there is none.
     pub fn work(&self) -> Option<String> {
         let bootstrap = (!self.group.is_serving).then(|| "bootstrapping".to_owned());
-        let split = self.split.as_ref().map(|it| format!("splits at {} into group {}", it.at, it.group.id));
-        let work: Vec<String> =
-            [bootstrap, split, self.group.move_in_progress()].into_iter().flatten().collect();
+        let split = self
+            .split
+            .as_ref()
+            .map(|it| format!("splits at {} into group {}", it.at, it.group.id));
+        let work: Vec<String> = [bootstrap, split, self.group.move_in_progress()]
+            .into_iter()
+            .flatten()
+            .collect();
         (!work.is_empty()).then(|| work.join("; "))
     }
 
     fn groups(&self) -> impl Iterator<Item = &GroupReport> {
-        [&self.group].into_iter().chain(self.split.as_ref().map(|split| &split.group))
+        [&self.group]
+            .into_iter()
+            .chain(self.split.as_ref().map(|split| &split.group))
     }
 }
 
 impl GroupReport {
     /// Returns true if a majority of the voters is known to work, not counting a voter on `host`.
     pub fn survives_without(&self, host: NodeId) -> bool {
-        let working =
-            self.replicas.iter().filter(|replica| replica.is_working_voter() && replica.host != host);
-        2 * working.count() > self.replicas.iter().filter(|replica| replica.is_voter).count()
+        let working = self
+            .replicas
+            .iter()
+            .filter(|replica| replica.is_working_voter() && replica.host != host);
+        2 * working.count()
+            > self
+                .replicas
+                .iter()
+                .filter(|replica| replica.is_voter)
+                .count()
     }
 
     fn move_in_progress(&self) -> Option<String> {
         let hosts = |holds: fn(&ReplicaReport) -> bool| {
             let hosts = self.replicas.iter().filter(|replica| holds(replica));
-            hosts.map(|replica| replica.host.to_string()).collect::<Vec<_>>().join(", ")
+            hosts
+                .map(|replica| replica.host.to_string())
+                .collect::<Vec<_>>()
+                .join(", ")
         };
-        match (hosts(|replica| replica.is_leaving), hosts(|replica| replica.is_joining)) {
+        match (
+            hosts(|replica| replica.is_leaving),
+            hosts(|replica| replica.is_joining),
+        ) {
             (_, to) if to.is_empty() => None,
             (from, to) if from.is_empty() => Some(format!("adds host {to}")),
             (from, to) => Some(format!("moves from host {from} to host {to}")),
@@ -251,7 +278,10 @@ impl ReplicaReport {
     /// Returns true if the replica is a voter, and runs with its log on a host that is up.
     pub const fn is_working_voter(&self) -> bool {
         self.is_voter
-            && matches!(self.role, ReplicaRole::Leader | ReplicaRole::Follower | ReplicaRole::Candidate)
+            && matches!(
+                self.role,
+                ReplicaRole::Leader | ReplicaRole::Follower | ReplicaRole::Candidate
+            )
     }
 }
 
@@ -292,40 +322,80 @@ impl fmt::Display for ReplicaRole {
 
 impl fmt::Display for HostReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, state, replicas, leaders, bytes, .. } = self;
+        let Self {
+            id,
+            state,
+            replicas,
+            leaders,
+            bytes,
+            ..
+        } = self;
         write!(f, "host {id}")?;
-        self.zone.iter().try_for_each(|zone| write!(f, " in zone {zone:?}"))?;
+        self.zone
+            .iter()
+            .try_for_each(|zone| write!(f, " in zone {zone:?}"))?;
         let draining = if self.is_draining { ", draining" } else { "" };
-        write!(f, ": {state}{draining}, {replicas} replicas, {leaders} leaders, {bytes} bytes")
+        write!(
+            f,
+            ": {state}{draining}, {replicas} replicas, {leaders} leaders, {bytes} bytes"
+        )
     }
 }
 
 impl fmt::Display for GroupReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let replicas: Vec<String> =
-            self.replicas.iter().map(|it| format!("{} {}", it.host, it.role)).collect();
-        write!(f, "group {}, {} ({})", self.id, self.health, replicas.join(", "))
+        let replicas: Vec<String> = self
+            .replicas
+            .iter()
+            .map(|it| format!("{} {}", it.host, it.role))
+            .collect();
+        write!(
+            f,
+            "group {}, {} ({})",
+            self.id,
+            self.health,
+            replicas.join(", ")
+        )
     }
 }
 
 impl fmt::Display for PartitionReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.span, self.group)?;
-        self.bytes.iter().try_for_each(|bytes| write!(f, ", {bytes} bytes"))?;
-        write!(f, ", {:.1} writes/s, {:.1} reads/s", self.writes_per_second, self.reads_per_second)?;
+        self.bytes
+            .iter()
+            .try_for_each(|bytes| write!(f, ", {bytes} bytes"))?;
+        write!(
+            f,
+            ", {:.1} writes/s, {:.1} reads/s",
+            self.writes_per_second, self.reads_per_second
+        )?;
         if self.stuck_locks > 0 {
             write!(f, ", {} stuck locks", self.stuck_locks)?;
         }
-        self.work().iter().try_for_each(|work| write!(f, "; {work}"))
+        self.work()
+            .iter()
+            .try_for_each(|work| write!(f, "; {work}"))
     }
 }
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "map of epoch {}: {}", self.epoch, self.map)?;
-        self.hosts.iter().try_for_each(|host| write!(f, "\n{host}"))?;
-        self.partitions.iter().try_for_each(|partition| write!(f, "\n{partition}"))?;
-        let Some(PlannerReport { host, actions, waits, last_error, .. }) = &self.planner else {
+        self.hosts
+            .iter()
+            .try_for_each(|host| write!(f, "\n{host}"))?;
+        self.partitions
+            .iter()
+            .try_for_each(|partition| write!(f, "\n{partition}"))?;
+        let Some(PlannerReport {
+            host,
+            actions,
+            waits,
+            last_error,
+            ..
+        }) = &self.planner
+        else {
             return Ok(());
         };
         let mut lines = actions.iter().chain(waits).chain(last_error);

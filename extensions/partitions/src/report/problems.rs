@@ -41,9 +41,14 @@ impl Report {
             let cause = format!("{partitions} under-replicated, because of the replicas on {hosts}");
             Condition::warning(ProblemKind::UnderReplicated, cause, remedy)
         });
-        let impediments: BTreeSet<Impediment> =
-            self.partitions.iter().flat_map(|partition| partition.impediments.iter().copied()).collect();
-        let impeded = impediments.into_iter().filter_map(|impediment| self.impeded_by(impediment));
+        let impediments: BTreeSet<Impediment> = self
+            .partitions
+            .iter()
+            .flat_map(|partition| partition.impediments.iter().copied())
+            .collect();
+        let impeded = impediments
+            .into_iter()
+            .filter_map(|impediment| self.impeded_by(impediment));
         no_quorum
             .into_iter()
             .chain(impeded)
@@ -54,7 +59,8 @@ impl Report {
     }
 
     fn impeded_by(&self, impediment: Impediment) -> Option<Condition> {
-        let (partitions, _) = self.affected(|partition| partition.impediments.contains(&impediment))?;
+        let (partitions, _) =
+            self.affected(|partition| partition.impediments.contains(&impediment))?;
         Some(match impediment {
             Impediment::Restoring => Condition::error(
                 ProblemKind::PartitionUnavailable,
@@ -86,11 +92,15 @@ impl Report {
         let targets = earlier.commit_indexes();
         let depends = |group: &&GroupReport| {
             let voters = group.replicas.iter().filter(|replica| replica.is_voter);
-            let fit =
-                voters.clone().filter(|voter| voter.host != host && has_caught_up(group, voter, &targets));
+            let fit = voters
+                .clone()
+                .filter(|voter| voter.host != host && has_caught_up(group, voter, &targets));
             voters.clone().any(|voter| voter.host == host) && 2 * fit.count() <= voters.count()
         };
-        self.groups().filter(depends).map(|group| group.id).collect()
+        self.groups()
+            .filter(depends)
+            .map(|group| group.id)
+            .collect()
     }
 
     /// Returns the groups with a voter that is not known to work, or that has not applied everything that its group had committed in the
@@ -98,43 +108,82 @@ impl Report {
     pub fn lagging(&self, earlier: &Self) -> Vec<GroupId> {
         let targets = earlier.commit_indexes();
         let lags = |group: &&GroupReport| {
-            group.replicas.iter().any(|it| it.is_voter && !has_caught_up(group, it, &targets))
+            group
+                .replicas
+                .iter()
+                .any(|it| it.is_voter && !has_caught_up(group, it, &targets))
         };
         self.groups().filter(lags).map(|group| group.id).collect()
     }
 
     fn commit_indexes(&self) -> BTreeMap<GroupId, Index> {
-        self.groups().map(|group| (group.id, commit_index(group))).collect()
+        self.groups()
+            .map(|group| (group.id, commit_index(group)))
+            .collect()
     }
 
     /// Describes the partitions that satisfy `holds`, and the hosts of their replicas that do not work. `None` without such a partition.
     fn affected(&self, holds: impl Fn(&PartitionReport) -> bool) -> Option<(String, String)> {
-        let groups: Vec<&GroupReport> =
-            self.partitions.iter().filter(|it| holds(it)).map(|it| &it.group).collect();
+        let groups: Vec<&GroupReport> = self
+            .partitions
+            .iter()
+            .filter(|it| holds(it))
+            .map(|it| &it.group)
+            .collect();
         let partitions = match &groups[..] {
             [] => return None,
             [only] => format!("1 partition (group {}) is", only.id),
-            [first, ..] => format!("{} partitions (such as group {}) are", groups.len(), first.id),
+            [first, ..] => format!(
+                "{} partitions (such as group {}) are",
+                groups.len(),
+                first.id
+            ),
         };
         let replicas = groups.iter().flat_map(|group| &group.replicas);
-        let hosts: BTreeSet<NodeId> =
-            replicas.filter(|it| !it.is_working_voter()).map(|it| it.host).collect();
-        let names: Vec<String> = hosts.iter().take(HOSTS_SHOWN_MAX).map(NodeId::to_string).collect();
-        let more = if hosts.len() > HOSTS_SHOWN_MAX { " and others" } else { "" };
+        let hosts: BTreeSet<NodeId> = replicas
+            .filter(|it| !it.is_working_voter())
+            .map(|it| it.host)
+            .collect();
+        let names: Vec<String> = hosts
+            .iter()
+            .take(HOSTS_SHOWN_MAX)
+            .map(NodeId::to_string)
+            .collect();
+        let more = if hosts.len() > HOSTS_SHOWN_MAX {
+            " and others"
+        } else {
+            ""
+        };
         Some((
             partitions,
-            format!("host{} {}{more}", if hosts.len() == 1 { "" } else { "s" }, names.join(", ")),
+            format!(
+                "host{} {}{more}",
+                if hosts.len() == 1 { "" } else { "s" },
+                names.join(", ")
+            ),
         ))
     }
 }
 
 fn commit_index(group: &GroupReport) -> Index {
     let commit = |it: &ReplicaReport| Some(Index(it.applied?.0.saturating_add(it.lag_entries?)));
-    group.replicas.iter().filter_map(commit).max().unwrap_or_default()
+    group
+        .replicas
+        .iter()
+        .filter_map(commit)
+        .max()
+        .unwrap_or_default()
 }
 
 /// Returns true if the voter works, and has reached its group's target. A group without a target is new, and its target is its commit index.
-fn has_caught_up(group: &GroupReport, voter: &ReplicaReport, targets: &BTreeMap<GroupId, Index>) -> bool {
-    let target = targets.get(&group.id).copied().unwrap_or_else(|| commit_index(group));
+fn has_caught_up(
+    group: &GroupReport,
+    voter: &ReplicaReport,
+    targets: &BTreeMap<GroupId, Index>,
+) -> bool {
+    let target = targets
+        .get(&group.id)
+        .copied()
+        .unwrap_or_else(|| commit_index(group));
     voter.is_working_voter() && voter.applied >= Some(target)
 }

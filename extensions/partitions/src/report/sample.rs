@@ -75,13 +75,23 @@ pub(super) struct ReplicaSample {
 
 impl ReplicaSample {
     fn of(group: GroupId, status: Status, requests: Requests) -> Self {
-        let Status { node, generation, leader, commit, applied, membership, .. } = status;
-        let has_lost_log = status.refused_stores.iter().any(|refusal| refusal.node == node);
+        let Status {
+            node,
+            generation,
+            leader,
+            commit,
+            applied,
+            membership,
+            ..
+        } = status;
+        let has_lost_log = status
+            .refused_stores
+            .iter()
+            .any(|refusal| refusal.node == node);
         let problem = match status.stopped {
             Some(cause) => Some(format!("the replica has stopped: {cause}")),
-            None => {
-                has_lost_log.then(|| "the replica has lost its log, and waits to be added again".to_owned())
-            }
+            None => has_lost_log
+                .then(|| "the replica has lost its log, and waits to be added again".to_owned()),
         };
         let role = match status.role {
             _ if problem.is_some() => ReplicaRole::Down,
@@ -90,10 +100,20 @@ impl ReplicaSample {
             Role::Candidate => ReplicaRole::Candidate,
             _ => ReplicaRole::Follower,
         };
-        let outgoing = membership.outgoing().iter().filter(|voter| !membership.voters().contains(voter));
-        let voters = membership.voters().iter().chain(outgoing).copied().collect();
+        let outgoing = membership
+            .outgoing()
+            .iter()
+            .filter(|voter| !membership.voters().contains(voter));
+        let voters = membership
+            .voters()
+            .iter()
+            .chain(outgoing)
+            .copied()
+            .collect();
         let behind = status.peers.iter().filter(|peer| peer.matched < commit);
-        let unsynced = behind.map(|peer| (peer.peer, commit.0 - peer.matched.0)).collect();
+        let unsynced = behind
+            .map(|peer| (peer.peer, commit.0 - peer.matched.0))
+            .collect();
         Self {
             group,
             role,
@@ -122,22 +142,42 @@ impl Procedure for Sample {
         let mut replicas: Vec<(GroupId, ShardHandle)> = {
             let all = ignore_poison(context.replicas.read());
             let page = all.range(self.first..).take(PAGE_REPLICAS_MAX + 1);
-            page.map(|(group, replica)| (*group, replica.clone())).collect()
+            page.map(|(group, replica)| (*group, replica.clone()))
+                .collect()
         };
         let next = replicas.get(PAGE_REPLICAS_MAX).map(|(group, _)| *group);
         replicas.truncate(PAGE_REPLICAS_MAX);
         let (period, requests) = context.statistics.recent_requests(context.clock.now());
         let sample = |group, status| {
-            ReplicaSample::of(group, status, requests.get(&group).copied().unwrap_or_default())
+            ReplicaSample::of(
+                group,
+                status,
+                requests.get(&group).copied().unwrap_or_default(),
+            )
         };
-        let mut samples: Vec<_> = replicas.iter().map(|(group, it)| sample(*group, it.status())).collect();
+        let mut samples: Vec<_> = replicas
+            .iter()
+            .map(|(group, it)| sample(*group, it.status()))
+            .collect();
         read_states(context, &replicas, &mut samples, self.with_sizes).await;
-        let mut page = Page { period, replicas: samples, next, ..Page::default() };
+        let mut page = Page {
+            period,
+            replicas: samples,
+            next,
+            ..Page::default()
+        };
         if self.first == GroupId::ZERO {
-            page.replicas.insert(0, sample(GroupId::ZERO, context.map_replica().status()));
+            page.replicas
+                .insert(0, sample(GroupId::ZERO, context.map_replica().status()));
             page.zone = context.statistics.zones().get(&context.id).cloned();
-            page.leader_rank = context.statistics.leader_rank(context.map_replica().engine_priority());
-            page.planner = context.statistics.planner().clone().filter(|_| context.leads(GroupId::ZERO));
+            page.leader_rank = context
+                .statistics
+                .leader_rank(context.map_replica().engine_priority());
+            page.planner = context
+                .statistics
+                .planner()
+                .clone()
+                .filter(|_| context.leads(GroupId::ZERO));
         }
         page.shrink_to(context.rpc.frame_bytes_max().saturating_sub(HEADER_BYTES));
         Ok(page)
@@ -159,15 +199,23 @@ impl Procedure for SampleWithImpediments {
 impl Page {
     /// Returns the impediments of each replica.
     fn impediments(&self) -> Vec<Vec<Impediment>> {
-        self.replicas.iter().map(|replica| replica.impediments.clone()).collect()
+        self.replicas
+            .iter()
+            .map(|replica| replica.impediments.clone())
+            .collect()
     }
 
     /// Leaves replicas to the next page until the encoding fits into `bytes_max`, or only 1 replica is left.
     pub(super) fn shrink_to(&mut self, bytes_max: usize) {
         while self.replicas.len() > 1
-            && postcard::to_stdvec(&(&*self, self.impediments())).is_ok_and(|bytes| bytes.len() > bytes_max)
+            && postcard::to_stdvec(&(&*self, self.impediments()))
+                .is_ok_and(|bytes| bytes.len() > bytes_max)
         {
-            self.next = self.replicas.drain(self.replicas.len() / 2..).next().map(|replica| replica.group);
+            self.next = self
+                .replicas
+                .drain(self.replicas.len() / 2..)
+                .next()
+                .map(|replica| replica.group);
         }
     }
 }
@@ -181,9 +229,13 @@ async fn read_states(
     with_sizes: bool,
 ) {
     let (now, wall) = (context.clock.now(), context.clock.wall());
-    let is_read =
-        |sample: &ReplicaSample| sample.problem.is_none() && sample.leader.is_none_or(|it| it == context.id);
-    let selected = replicas.iter().zip(samples).filter(|(_, sample)| is_read(sample));
+    let is_read = |sample: &ReplicaSample| {
+        sample.problem.is_none() && sample.leader.is_none_or(|it| it == context.id)
+    };
+    let selected = replicas
+        .iter()
+        .zip(samples)
+        .filter(|(_, sample)| is_read(sample));
     let reads = selected.map(|((_, replica), sample)| async move {
         let read = replica.read_at(ReadLevel::AtLeast(Index::ZERO), move |shard| {
             (shard.stuck_locks(wall), shard.impediments(wall))
@@ -194,5 +246,9 @@ async fn read_states(
         }
     });
     let reads: FuturesUnordered<_> = reads.collect();
-    unless(sleep(&*context.clock, context.config.probe_timeout), reads.count()).await;
+    unless(
+        sleep(&*context.clock, context.config.probe_timeout),
+        reads.count(),
+    )
+    .await;
 }

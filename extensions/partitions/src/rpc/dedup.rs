@@ -35,7 +35,10 @@ struct Caller {
 impl ReceivedCommands {
     /// Returns an empty table, whose tokens follow this random incarnation.
     pub(crate) fn new(incarnation: Incarnation) -> Self {
-        Self { callers: DedupTable::default(), last_token: incarnation }
+        Self {
+            callers: DedupTable::default(),
+            last_token: incarnation,
+        }
     }
 
     /// Returns the token of a caller's incarnation, and creates its record if there is none.
@@ -44,13 +47,19 @@ impl ReceivedCommands {
             if !mutated("rpc/token-reused") {
                 self.last_token = Incarnation::random(self.last_token.0.wrapping_add(1));
             }
-            Caller { token: self.last_token, calls: RecentRequests::default() }
+            Caller {
+                token: self.last_token,
+                calls: RecentRequests::default(),
+            }
         };
-        self.callers.get_or_insert_with(from, consensus_api::Incarnation(incarnation.0), create).token
+        self.callers
+            .get_or_insert_with(from, consensus_api::Incarnation(incarnation.0), create)
+            .token
     }
 
     fn caller(&mut self, from: NodeId, incarnation: Incarnation) -> Option<&mut Caller> {
-        self.callers.get_mut(from, consensus_api::Incarnation(incarnation.0))
+        self.callers
+            .get_mut(from, consensus_api::Incarnation(incarnation.0))
     }
 
     /// Records a call that names the current [`token`](Self::token). Returns [`RequestState::New`] at
@@ -59,7 +68,9 @@ impl ReceivedCommands {
         if mutated("rpc/duplicates-executed") {
             return RequestState::New;
         }
-        let Some(caller) = self.caller(from, id.incarnation) else { return RequestState::Forgotten };
+        let Some(caller) = self.caller(from, id.incarnation) else {
+            return RequestState::Forgotten;
+        };
         let state = caller.calls.admit(id.number);
         if matches!(state, RequestState::New) {
             caller.calls.forget_below(floor);
@@ -70,7 +81,9 @@ impl ReceivedCommands {
     /// Caches the response to an admitted call, if it fits into `RESPONSE_BYTES_MAX`.
     pub(crate) fn cache_response(&mut self, from: NodeId, id: CallId, response: &Frame) {
         if let Some(caller) = self.caller(from, id.incarnation) {
-            caller.calls.end(id.number, response.clone(), response.len());
+            caller
+                .calls
+                .end(id.number, response.clone(), response.len());
         }
     }
 }

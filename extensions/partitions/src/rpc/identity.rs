@@ -58,7 +58,11 @@ pub(super) enum Verdict {
 
 impl IdentityCheck {
     pub(crate) fn new(latest: Arc<LatestMap>, has_logs: bool) -> Self {
-        Self { latest, has_logs, state: Mutex::default() }
+        Self {
+            latest,
+            has_logs,
+            state: Mutex::default(),
+        }
     }
 
     pub(crate) const fn has_logs(&self) -> bool {
@@ -73,7 +77,10 @@ impl IdentityCheck {
     pub(crate) fn set_lineage(&self, lineage: Lineage) {
         let mut state = self.state();
         if state.lineage != Some(lineage) {
-            *state = State { lineage: Some(lineage), ..State::default() };
+            *state = State {
+                lineage: Some(lineage),
+                ..State::default()
+            };
         }
     }
 
@@ -128,7 +135,9 @@ impl IdentityCheck {
     pub(super) fn check(&self, from: NodeId, frame: Frame) -> Verdict {
         let state = &mut *self.state();
         let Some(lineage) = lineage_of(&frame) else {
-            return self.required_in(state).map_or(Verdict::Accept(frame), |own| Verdict::Greet(hello(own)));
+            return self
+                .required_in(state)
+                .map_or(Verdict::Accept(frame), |own| Verdict::Greet(hello(own)));
         };
         // A host without any data belongs to no cluster yet.
         if state.lineage.is_none() && !self.has_logs && self.latest.get().epoch() == 0 {
@@ -138,7 +147,11 @@ impl IdentityCheck {
         if state.lineage == Some(lineage) {
             state.is_confirmed = true;
             state.foreign.remove(&from);
-            return if head.is_empty() { Verdict::Drop } else { Verdict::Accept(Frame { head, body }) };
+            return if head.is_empty() {
+                Verdict::Drop
+            } else {
+                Verdict::Accept(Frame { head, body })
+            };
         }
         if state.foreign.insert(from)
             && let Some(own) = state.lineage
@@ -159,15 +172,29 @@ impl IdentityCheck {
 }
 
 fn with_prefix(lineage: Lineage, Frame { head, body }: Frame) -> Frame {
-    Frame { head: [&[VERSION][..], &lineage.0, &head].concat().into(), body }
+    Frame {
+        head: [&[VERSION][..], &lineage.0, &head].concat().into(),
+        body,
+    }
 }
 
 fn hello(lineage: Lineage) -> Frame {
-    with_prefix(lineage, Frame { head: Bytes::new(), body: Bytes::new() })
+    with_prefix(
+        lineage,
+        Frame {
+            head: Bytes::new(),
+            body: Bytes::new(),
+        },
+    )
 }
 
 fn lineage_of(frame: &Frame) -> Option<Lineage> {
-    frame.head.strip_prefix(&[VERSION])?.first_chunk().copied().map(Lineage)
+    frame
+        .head
+        .strip_prefix(&[VERSION])?
+        .first_chunk()
+        .copied()
+        .map(Lineage)
 }
 
 #[cfg(test)]
@@ -179,7 +206,10 @@ mod tests {
     const PEER: NodeId = NodeId(2);
 
     fn call() -> Frame {
-        Frame { head: "\x01call".into(), body: "body".into() }
+        Frame {
+            head: "\x01call".into(),
+            body: "body".into(),
+        }
     }
 
     #[test]
@@ -188,7 +218,10 @@ mod tests {
         check.set_lineage(OWN);
         assert_eq!(check.check(PEER, with_prefix(OTHER, call())), Verdict::Drop);
         assert!(check.is_foreign(PEER));
-        assert_eq!((check.add_lineage(call()), check.check(PEER, call())), (call(), Verdict::Accept(call())));
+        assert_eq!(
+            (check.add_lineage(call()), check.check(PEER, call())),
+            (call(), Verdict::Accept(call()))
+        );
 
         assert_eq!(check.check(PEER, hello(OWN)), Verdict::Drop);
         let sent = check.add_lineage(call());
@@ -208,14 +241,26 @@ mod tests {
     fn only_empty_host_adopts_lineage() {
         let with_logs = IdentityCheck::new(Arc::default(), true);
         assert_eq!(
-            (with_logs.check(PEER, with_prefix(OWN, call())), with_logs.lineage()),
+            (
+                with_logs.check(PEER, with_prefix(OWN, call())),
+                with_logs.lineage()
+            ),
             (Verdict::Drop, None)
         );
 
         let empty = IdentityCheck::new(Arc::default(), false);
         let before = empty.required();
-        assert_eq!(empty.check(PEER, with_prefix(OWN, call())), Verdict::Accept(call()));
-        assert_eq!(empty.check(PEER, with_prefix(OTHER, call())), Verdict::Greet(hello(OWN)));
-        assert!(!empty.offer_fetched(Map::default(), before), "the map may come from any cluster");
+        assert_eq!(
+            empty.check(PEER, with_prefix(OWN, call())),
+            Verdict::Accept(call())
+        );
+        assert_eq!(
+            empty.check(PEER, with_prefix(OTHER, call())),
+            Verdict::Greet(hello(OWN))
+        );
+        assert!(
+            !empty.offer_fetched(Map::default(), before),
+            "the map may come from any cluster"
+        );
     }
 }

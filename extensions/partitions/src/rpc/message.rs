@@ -59,7 +59,11 @@ pub(crate) enum Kind {
 
 impl Kind {
     pub(crate) const fn lane(self) -> Lane {
-        if matches!(self, Self::Probe(_)) { Lane::Control } else { Lane::Data }
+        if matches!(self, Self::Probe(_)) {
+            Lane::Control
+        } else {
+            Lane::Data
+        }
     }
 
     pub(crate) const fn is_command(self) -> bool {
@@ -104,9 +108,12 @@ pub(crate) enum Head {
 
 impl Head {
     pub(crate) fn frame(&self, body: Bytes) -> Frame {
-        let head =
-            postcard::to_extend(self, vec![VERSION]).expect("encoding a head into a vector cannot fail");
-        Frame { head: head.into(), body }
+        let head = postcard::to_extend(self, vec![VERSION])
+            .expect("encoding a head into a vector cannot fail");
+        Frame {
+            head: head.into(),
+            body,
+        }
     }
 
     pub(crate) fn of(frame: &Frame) -> Option<Self> {

@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use consensus_api::internal::{lock};
 use bytes::Bytes;
 use consensus_api::internal::Backoff;
+use consensus_api::internal::lock;
 use consensus_api::{
     Clock, Frame, GroupId, Lane, NodeId, Payload, SendError, Time, Transport, TransportEvent,
 };
@@ -112,7 +112,11 @@ impl Rpc {
     }
 
     pub(crate) fn check_address(&self, address: &str) -> Result<String, Error> {
-        let checked = self.channel().as_ref().ok_or(Error::Stopped)?.check_address(address);
+        let checked = self
+            .channel()
+            .as_ref()
+            .ok_or(Error::Stopped)?
+            .check_address(address);
         checked.map_err(|error| Error::refused(error.to_string()))
     }
 
@@ -121,12 +125,19 @@ impl Rpc {
     }
 
     fn send_as_is(&self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        self.channel().as_mut().ok_or(SendError::Unreachable)?.send(to, lane, frame)
+        self.channel()
+            .as_mut()
+            .ok_or(SendError::Unreachable)?
+            .send(to, lane, frame)
     }
 
     /// Polls for the next event. Returns `None` for a frame that the [`IdentityCheck`] does not accept.
     pub(crate) fn poll_arrival(&self, cx: &mut Context<'_>) -> Poll<Option<TransportEvent>> {
-        let event = ready!(self.channel().as_mut().map_or(Poll::Pending, |channel| channel.poll_arrival(cx)));
+        let event = ready!(
+            self.channel()
+                .as_mut()
+                .map_or(Poll::Pending, |channel| channel.poll_arrival(cx))
+        );
         // If a hello is lost, the next frame of its receiver causes another hello.
         let greet = |host, hello| _ = self.send_as_is(host, Lane::Control, hello);
         Poll::Ready(match event {
@@ -139,7 +150,10 @@ impl Rpc {
                 }
             },
             TransportEvent::Connected(host) => {
-                self.identity.connected(host).into_iter().for_each(|hello| greet(host, hello));
+                self.identity
+                    .connected(host)
+                    .into_iter()
+                    .for_each(|hello| greet(host, hello));
                 Some(event)
             }
             _ => Some(event),
@@ -149,10 +163,13 @@ impl Rpc {
     /// Delivers a response to its call, if the call is still pending.
     pub(crate) fn deliver_response(&self, from: NodeId, id: CallId, response: Response) {
         let mut calls = self.calls();
-        if (id.incarnation == self.incarnation || self.recorded_incarnation.get() == Some(&id.incarnation))
+        if (id.incarnation == self.incarnation
+            || self.recorded_incarnation.get() == Some(&id.incarnation))
             && let Some(caller) = calls.waiting.remove(&(from, id.number))
         {
-            calls.contacts.insert(from, (self.clock.now(), Some(response.incarnation)));
+            calls
+                .contacts
+                .insert(from, (self.clock.now(), Some(response.incarnation)));
             // The caller may have just been cancelled.
             let _ = caller.send(response);
         }
@@ -166,14 +183,24 @@ impl Rpc {
 
     /// Returns true if the last call to `host` timed out recently.
     pub(crate) fn is_suspected(&self, host: NodeId) -> bool {
-        let is_recent = |at: Time| self.clock.now() < at + self.probe_timeout * SUSPECTED_FOR_TIMEOUTS;
+        let is_recent =
+            |at: Time| self.clock.now() < at + self.probe_timeout * SUSPECTED_FOR_TIMEOUTS;
         matches!(self.calls().contacts.get(&host), Some((at, None)) if is_recent(*at))
     }
 
-    pub(crate) async fn probe(&self, host: NodeId, group: GroupId) -> Result<(Incarnation, Presence), Error> {
+    pub(crate) async fn probe(
+        &self,
+        host: NodeId,
+        group: GroupId,
+    ) -> Result<(Incarnation, Presence), Error> {
         let deadline = self.clock.now() + self.probe_timeout;
-        let response = self.call(host, Kind::Probe(group), Bytes::new(), deadline).await?;
-        Ok((response.incarnation, Presence::decode(response.outcome?).map_err(Error::unreadable)?))
+        let response = self
+            .call(host, Kind::Probe(group), Bytes::new(), deadline)
+            .await?;
+        Ok((
+            response.incarnation,
+            Presence::decode(response.outcome?).map_err(Error::unreadable)?,
+        ))
     }
 
     /// Sends a call and waits for its response. A command that was sent and has no response by the deadline fails with an unknown outcome.
@@ -186,21 +213,40 @@ impl Rpc {
     ) -> Result<Response, Error> {
         let incarnation = match kind {
             Kind::Command { to: receiver, .. } if !receiver.is_random() => {
-                let unsynced =
-                    || format!("host {to} runs an old program, and this host has not synced the map yet");
-                *self.recorded_incarnation.get().ok_or_else(|| Error::unavailable(unsynced()))?
+                let unsynced = || {
+                    format!(
+                        "host {to} runs an old program, and this host has not synced the map yet"
+                    )
+                };
+                *self
+                    .recorded_incarnation
+                    .get()
+                    .ok_or_else(|| Error::unavailable(unsynced()))?
             }
             _ => self.incarnation,
         };
         let (sender, mut response) = oneshot::channel();
         let (number, floor) = self.calls().register(to, sender);
-        let _waiting = Waiting { rpc: self, call: (to, number) };
-        let frame = Head::Call { id: CallId { incarnation, number }, floor, kind }.frame(body);
+        let _waiting = Waiting {
+            rpc: self,
+            call: (to, number),
+        };
+        let frame = Head::Call {
+            id: CallId {
+                incarnation,
+                number,
+            },
+            floor,
+            kind,
+        }
+        .frame(body);
         if frame.len() > self.frame_bytes_max {
             return Err(Error::too_large(frame.len(), self.frame_bytes_max));
         }
         if let Err(dropped) = self.send(to, kind.lane(), frame.clone()) {
-            return Err(Error::unavailable(format!("host {to} cannot be called: {dropped}")));
+            return Err(Error::unavailable(format!(
+                "host {to} cannot be called: {dropped}"
+            )));
         }
         let backoff = Backoff::new(self.probe_timeout / 4, self.probe_timeout * 2);
         let mut resend_after = Duration::ZERO;
@@ -223,7 +269,11 @@ impl Rpc {
             "does not respond"
         };
         let reason = format!("host {to} {problem}");
-        Err(if kind.is_command() { Error::unknown(reason) } else { Error::unavailable(reason) })
+        Err(if kind.is_command() {
+            Error::unknown(reason)
+        } else {
+            Error::unavailable(reason)
+        })
     }
 
     fn channel(&self) -> MutexGuard<'_, Option<Box<dyn Transport>>> {
@@ -241,6 +291,9 @@ impl Calls {
         self.last_number += 1;
         self.waiting.insert((to, self.last_number), caller);
         let lowest = self.waiting.range((to, 0)..).next();
-        (self.last_number, lowest.map_or(self.last_number, |((_, number), _)| *number))
+        (
+            self.last_number,
+            lowest.map_or(self.last_number, |((_, number), _)| *number),
+        )
     }
 }

@@ -37,8 +37,15 @@ impl Router {
         }
         let body = encode_with_header(&[], &request).map_err(Error::unreadable)?;
         drop(request);
-        let response = self.context.rpc.call(host, Kind::Procedure(P::ID), body, deadline).await?;
-        P::Output::decode(response.outcome?)
-            .map_err(|error| Error::refused(format!("the response of host {host} does not decode: {error}")))
+        let response = self
+            .context
+            .rpc
+            .call(host, Kind::Procedure(P::ID), body, deadline)
+            .await?;
+        P::Output::decode(response.outcome?).map_err(|error| {
+            Error::refused(format!(
+                "the response of host {host} does not decode: {error}"
+            ))
+        })
     }
 }

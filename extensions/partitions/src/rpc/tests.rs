@@ -11,21 +11,35 @@ use super::*;
 const CALLER: NodeId = NodeId(1);
 
 const fn id(incarnation: u64, number: u64) -> CallId {
-    CallId { incarnation: Incarnation(incarnation), number }
+    CallId {
+        incarnation: Incarnation(incarnation),
+        number,
+    }
 }
 
 fn response_to(from: NodeId, id: CallId) -> Frame {
-    Frame { head: format!("{from} {id:?}").into(), body: Bytes::new() }
+    Frame {
+        head: format!("{from} {id:?}").into(),
+        body: Bytes::new(),
+    }
 }
 
 /// Sends frames of overlapping incarnations in any order. Returns the number of calls that were admitted twice.
 fn run_dedup(seed: u64) -> usize {
     let (mut dedup, mut prng) = (ReceivedCommands::new(Incarnation::random(seed)), Prng(seed));
-    let (mut tokens, mut admitted, mut repeated, mut doubled) = (BTreeMap::new(), BTreeSet::new(), 0, 0);
+    let (mut tokens, mut admitted, mut repeated, mut doubled) =
+        (BTreeMap::new(), BTreeSet::new(), 0, 0);
     for time in 0..400 {
         let (from, number) = (NodeId(prng.below(2)), time / 10 + prng.below(8));
-        let incarnation = if prng.below(30) == 0 { prng.below(4) } else { (time + prng.below(40)) / 150 };
-        let (call, token) = (id(incarnation, number), dedup.token(from, Incarnation(incarnation)));
+        let incarnation = if prng.below(30) == 0 {
+            prng.below(4)
+        } else {
+            (time + prng.below(40)) / 150
+        };
+        let (call, token) = (
+            id(incarnation, number),
+            dedup.token(from, Incarnation(incarnation)),
+        );
         // Every frame of a command names the token that its caller knew when it sent the first frame.
         if *tokens.entry((from, call)).or_insert(token) != token {
             continue;
@@ -38,11 +52,17 @@ fn run_dedup(seed: u64) -> usize {
             }
             RequestState::InProgress | RequestState::Forgotten => {}
         }
-        if let Some(&(from, call)) = admitted.iter().nth(prng.below(admitted.len() as u64) as usize) {
+        if let Some(&(from, call)) = admitted
+            .iter()
+            .nth(prng.below(admitted.len() as u64) as usize)
+        {
             dedup.cache_response(from, call, &response_to(from, call));
         }
     }
-    assert!(admitted.len() > 20 && repeated > 0, "seed {seed}: too few calls were admitted or repeated");
+    assert!(
+        admitted.len() > 20 && repeated > 0,
+        "seed {seed}: too few calls were admitted or repeated"
+    );
     doubled
 }
 
@@ -57,15 +77,30 @@ fn dedup_random_frames_admits_each_call_once() {
 fn dedup_over_limit_evicts_and_ignores() {
     let mut dedup = ReceivedCommands::new(Incarnation::random(0));
     dedup.token(CALLER, Incarnation(1));
-    let large = Frame { head: Bytes::new(), body: vec![0; RESPONSE_BYTES_MAX].into() };
+    let large = Frame {
+        head: Bytes::new(),
+        body: vec![0; RESPONSE_BYTES_MAX].into(),
+    };
     for number in 0..2 {
         assert_eq!(dedup.admit(CALLER, id(1, number), 0), RequestState::New);
         dedup.cache_response(CALLER, id(1, number), &large);
     }
-    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), RequestState::Ended(_)));
-    assert!(matches!(dedup.admit(CALLER, id(1, 1), 0), RequestState::Forgotten));
-    assert!((2..=CALLS_MAX as u64).all(|number| dedup.admit(CALLER, id(1, number), 0) == RequestState::New));
-    assert!(matches!(dedup.admit(CALLER, id(1, 0), 0), RequestState::Forgotten));
+    assert!(matches!(
+        dedup.admit(CALLER, id(1, 0), 0),
+        RequestState::Ended(_)
+    ));
+    assert!(matches!(
+        dedup.admit(CALLER, id(1, 1), 0),
+        RequestState::Forgotten
+    ));
+    assert!(
+        (2..=CALLS_MAX as u64)
+            .all(|number| dedup.admit(CALLER, id(1, number), 0) == RequestState::New)
+    );
+    assert!(matches!(
+        dedup.admit(CALLER, id(1, 0), 0),
+        RequestState::Forgotten
+    ));
     dedup.cache_response(CALLER, id(1, 2), &large);
     assert!(
         matches!(dedup.admit(CALLER, id(1, 2), 0), RequestState::Ended(_)),
@@ -92,7 +127,10 @@ fn head_encoding_is_stable_and_damage_never_panics() {
     let call = Head::Call {
         id: id(7, 300),
         floor: 9,
-        kind: Kind::Command { group: GroupId(5), to: Incarnation(4) },
+        kind: Kind::Command {
+            group: GroupId(5),
+            to: Incarnation(4),
+        },
     };
     let response = Head::Response {
         id: id(7, 1),
@@ -106,9 +144,16 @@ fn head_encoding_is_stable_and_damage_never_panics() {
         (response, b"\x01\x01\x07\x01\x04\x01\x02\x01\x03\x01x"),
     ] {
         let frame = head.frame(Bytes::new());
-        assert_eq!((&frame.head[..], Head::of(&frame)), (bytes, Some(head.clone())));
-        let read =
-            |bytes: &[u8]| Head::of(&Frame { head: Bytes::copy_from_slice(bytes), body: Bytes::new() });
+        assert_eq!(
+            (&frame.head[..], Head::of(&frame)),
+            (bytes, Some(head.clone()))
+        );
+        let read = |bytes: &[u8]| {
+            Head::of(&Frame {
+                head: Bytes::copy_from_slice(bytes),
+                body: Bytes::new(),
+            })
+        };
         assert!((0..bytes.len()).all(|len| read(&bytes[..len]).is_none()));
         for _ in 0..1000 {
             let mut damaged = bytes.to_vec();

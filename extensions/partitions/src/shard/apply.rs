@@ -41,14 +41,23 @@ pub(super) enum UserState<'a, S: Partition> {
 }
 
 impl<S: Partition> Applying<'_, S> {
-    pub(super) fn apply(mut self, command: ShardCommand<S::Command>) -> Result<Reply<S::Response>, Failure> {
+    pub(super) fn apply(
+        mut self,
+        command: ShardCommand<S::Command>,
+    ) -> Result<Reply<S::Response>, Failure> {
         let bytes = command.len();
         match command.content {
             Content::Command(command) => {
-                let mut is_served =
-                    self.metadata.served().is_some_and(|span| span.contains_all(S::keys(&command)));
+                let mut is_served = self
+                    .metadata
+                    .served()
+                    .is_some_and(|span| span.contains_all(S::keys(&command)));
                 is_served |= mutated("shard/writes-any-key");
-                if is_served { self.execute(command, bytes).map(Reply::Done) } else { Ok(Reply::Elsewhere) }
+                if is_served {
+                    self.execute(command, bytes).map(Reply::Done)
+                } else {
+                    Ok(Reply::Elsewhere)
+                }
             }
             Content::Once(id, command) => self.apply_once(id, command, bytes),
             Content::Step(step) => {
@@ -67,7 +76,8 @@ impl<S: Partition> Applying<'_, S> {
         bytes: usize,
     ) -> Result<Reply<S::Response>, Failure> {
         let served = self.metadata.served();
-        let Some(span) = served.filter(|span| span.contains_all(S::keys(&command).into_iter().take(1)))
+        let Some(span) =
+            served.filter(|span| span.contains_all(S::keys(&command).into_iter().take(1)))
         else {
             return Ok(Reply::Elsewhere);
         };
@@ -81,7 +91,8 @@ impl<S: Partition> Applying<'_, S> {
             Admission::New if !has_all_keys => return Ok(Reply::Apart),
             Admission::New => {
                 let response = self.execute(command, bytes)?;
-                self.responses.record(id, encode_with_header(&[], &response).ok().as_deref());
+                self.responses
+                    .record(id, encode_with_header(&[], &response).ok().as_deref());
                 Once::Applied(response)
             }
         };
@@ -90,7 +101,9 @@ impl<S: Partition> Applying<'_, S> {
 
     fn execute(&mut self, command: S::Command, bytes: usize) -> Result<S::Response, Failure> {
         self.usage.count_command(bytes);
-        self.metadata.import.take_if(|import| matches!(import, Import::Watching(_)));
+        self.metadata
+            .import
+            .take_if(|import| matches!(import, Import::Watching(_)));
         match &mut self.user {
             UserState::Memory { state, .. } => state.try_apply(self.at, command),
             UserState::Disk { execute, .. } => execute(self.at, command),
@@ -114,7 +127,9 @@ impl<S: Partition> UserState<'_, S> {
     pub(super) fn release(&mut self, at: ApplyContext, split_key: Key) -> Result<(), Failure> {
         match self {
             Self::Memory { half, .. } => **half = None,
-            Self::Disk { execute, disk } => _ = execute(at, disk.delete(KeyRange::starting_at(split_key)))?,
+            Self::Disk { execute, disk } => {
+                _ = execute(at, disk.delete(KeyRange::starting_at(split_key)))?
+            }
         }
         Ok(())
     }
@@ -122,7 +137,12 @@ impl<S: Partition> UserState<'_, S> {
     /// Empties the state. `range` contains all keys of the shard, but no sealed key.
     pub(super) fn clear(&mut self, at: ApplyContext, range: KeyRange) -> Result<(), Failure> {
         match self {
-            Self::Memory { state, empty, version, .. } => {
+            Self::Memory {
+                state,
+                empty,
+                version,
+                ..
+            } => {
                 **state = empty();
                 state.version_agreed(*version);
             }
@@ -133,7 +153,15 @@ impl<S: Partition> UserState<'_, S> {
 
     /// Replaces a state in memory with a snapshot in the format of version `format`. Frees each chunk once it is read.
     pub(super) fn restore(&mut self, format: u32, chunks: Vec<Bytes>) -> Result<(), Failure> {
-        let Self::Memory { state, empty, version, .. } = self else { return Err(other_storage()) };
+        let Self::Memory {
+            state,
+            empty,
+            version,
+            ..
+        } = self
+        else {
+            return Err(other_storage());
+        };
         let mut restored = empty();
         restored.restore_at(format, &mut ChunkReader::new(chunks))?;
         restored.version_agreed(*version);
@@ -143,7 +171,9 @@ impl<S: Partition> UserState<'_, S> {
 
     /// Applies the command of a page to a state on disk.
     pub(super) fn insert_page(&mut self, at: ApplyContext, page: Bytes) -> Result<(), Failure> {
-        let Self::Disk { execute, .. } = self else { return Err(other_storage()) };
+        let Self::Disk { execute, .. } = self else {
+            return Err(other_storage());
+        };
         let command = S::Command::decode(page)
             .map_err(|error| Failure(format!("the command of a page does not decode: {error}")))?;
         execute(at, command).map(drop)
@@ -151,5 +181,7 @@ impl<S: Partition> UserState<'_, S> {
 }
 
 fn other_storage() -> Failure {
-    Failure("some hosts keep their partitions in memory and others on disk; open them alike".to_owned())
+    Failure(
+        "some hosts keep their partitions in memory and others on disk; open them alike".to_owned(),
+    )
 }

@@ -13,15 +13,25 @@ use crate::shard::transfer::Progress;
 use crate::span::Span;
 
 impl<S: Partition> Applying<'_, S> {
-    pub(super) fn import(&mut self, id: u64, span: &Span, step: ImportStep) -> Result<Progress, Failure> {
-        let refused = |problem: &str| Ok(Progress::Refused(format!("the partition {span} {problem}")));
-        let Some(stage) = self.import_stage(id) else { return Ok(self.begin_import(id, span, &step)) };
+    pub(super) fn import(
+        &mut self,
+        id: u64,
+        span: &Span,
+        step: ImportStep,
+    ) -> Result<Progress, Failure> {
+        let refused =
+            |problem: &str| Ok(Progress::Refused(format!("the partition {span} {problem}")));
+        let Some(stage) = self.import_stage(id) else {
+            return Ok(self.begin_import(id, span, &step));
+        };
         match (step, stage, &mut self.metadata.import) {
             (_, ImportStage::Opened, _) => {}
             _ if self.metadata.span.as_ref() != Some(span) => return refused("does not exist"),
-            (ImportStep::Chunk { number, bytes, .. }, _, Some(Import::Receiving { tally, chunks, .. }))
-                if number == tally.chunks =>
-            {
+            (
+                ImportStep::Chunk { number, bytes, .. },
+                _,
+                Some(Import::Receiving { tally, chunks, .. }),
+            ) if number == tally.chunks => {
                 tally.add(&bytes);
                 if self.user.is_on_disk() {
                     self.user.insert_page(self.at, bytes)?;
@@ -31,7 +41,9 @@ impl<S: Partition> Applying<'_, S> {
             }
             (ImportStep::Load(image), _, Some(Import::Receiving { tally, chunks, .. })) => {
                 if *tally != image.tally() || image.is_on_disk != self.user.is_on_disk() {
-                    return refused("has received other chunks than the image has; abort the import");
+                    return refused(
+                        "has received other chunks than the image has; abort the import",
+                    );
                 }
                 if !image.is_on_disk {
                     self.user.restore(image.version, mem::take(chunks))?;
@@ -46,11 +58,16 @@ impl<S: Partition> Applying<'_, S> {
             (ImportStep::Open, ..) => return refused("has not loaded its image"),
             (ImportStep::Abort, _, import) => {
                 *import = None;
-                return self.user.clear(self.at, span.bounds()).map(|()| Progress::Done);
+                return self
+                    .user
+                    .clear(self.at, span.bounds())
+                    .map(|()| Progress::Done);
             }
             _ => {}
         }
-        Ok(self.import_stage(id).map_or(Progress::Done, Progress::Import))
+        Ok(self
+            .import_stage(id)
+            .map_or(Progress::Done, Progress::Import))
     }
 
     /// Applies a step of an import that the shard has not recorded.
@@ -80,8 +97,11 @@ impl<S: Partition> Applying<'_, S> {
                 Progress::Watching(index)
             }
             ImportStep::Fence(_) if is_unchanged => {
-                self.metadata.import =
-                    Some(Import::Receiving { id, tally: Tally::default(), chunks: Vec::new() });
+                self.metadata.import = Some(Import::Receiving {
+                    id,
+                    tally: Tally::default(),
+                    chunks: Vec::new(),
+                });
                 Progress::Import(ImportStage::Receiving { chunks: 0 })
             }
             ImportStep::Fence(_) => refused("has applied a command; stop its clients"),

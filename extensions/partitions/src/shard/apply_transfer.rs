@@ -20,23 +20,47 @@ impl<S: Partition> Applying<'_, S> {
             Step::Open(span) => _ = self.metadata.span.get_or_insert(span),
             Step::Seal { at, to } => return Ok(self.seal(&at, to)),
             Step::Release(group) => self.release(group)?,
-            Step::Take { .. } | Step::TakeResponses { .. } | Step::TakePage { .. } | Step::Decline(_)
+            Step::Take { .. }
+            | Step::TakeResponses { .. }
+            | Step::TakePage { .. }
+            | Step::Decline(_)
                 if is_open => {}
             Step::Decline(group) => {
                 (self.metadata.abandoned, self.metadata.incoming) = (Some(group), None);
                 return Ok(Progress::Abandoned);
             }
-            Step::TakePage { .. } if self.metadata.abandoned.is_some() => return Ok(Progress::Abandoned),
+            Step::TakePage { .. } if self.metadata.abandoned.is_some() => {
+                return Ok(Progress::Abandoned);
+            }
             Step::Unseal { to, span } => {
-                if self.metadata.outgoing.take_if(|group| *group == to).is_some() {
+                if self
+                    .metadata
+                    .outgoing
+                    .take_if(|group| *group == to)
+                    .is_some()
+                {
                     (self.metadata.span, self.metadata.abandoned) = (Some(span), Some(to));
                 }
             }
-            Step::Take { manifest, offset, bytes } => return self.take_half(manifest, offset, bytes),
-            Step::TakeResponses { manifest, offset, bytes } => {
+            Step::Take {
+                manifest,
+                offset,
+                bytes,
+            } => return self.take_half(manifest, offset, bytes),
+            Step::TakeResponses {
+                manifest,
+                offset,
+                bytes,
+            } => {
                 return self.take_responses(manifest, offset, bytes);
             }
-            Step::TakePage { start, next, manifest, offset, bytes } => {
+            Step::TakePage {
+                start,
+                next,
+                manifest,
+                offset,
+                bytes,
+            } => {
                 return self.take_page((start, next), manifest, offset, bytes);
             }
             Step::Import { id, span, step } => return self.import(id, &span, step),
@@ -56,7 +80,9 @@ impl<S: Partition> Applying<'_, S> {
             (Some(_), Some(group)) => {
                 Progress::Refused(format!("an earlier split still waits for group {group}"))
             }
-            _ if self.metadata.is_fenced() => Progress::Refused("an import is in progress".to_owned()),
+            _ if self.metadata.is_fenced() => {
+                Progress::Refused("an import is in progress".to_owned())
+            }
             (Some((lower, _)), None) => {
                 self.user.seal(at);
                 self.metadata.outgoing = Some(to);
@@ -70,7 +96,11 @@ impl<S: Partition> Applying<'_, S> {
     }
 
     fn release(&mut self, group: GroupId) -> Result<(), Failure> {
-        let split_key = self.metadata.span.as_ref().and_then(|span| span.bounds().end);
+        let split_key = self
+            .metadata
+            .span
+            .as_ref()
+            .and_then(|span| span.bounds().end);
         match (self.metadata.outgoing.take_if(|to| *to == group), split_key) {
             (Some(_), Some(split_key)) => self.user.release(self.at, split_key),
             _ => Ok(()),
@@ -78,22 +108,44 @@ impl<S: Partition> Applying<'_, S> {
     }
 
     /// A failed restore stops this replica: it may succeed on another replica, so an error response would let the replicas diverge.
-    fn take_half(&mut self, manifest: Manifest, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
+    fn take_half(
+        &mut self,
+        manifest: Manifest,
+        offset: u64,
+        bytes: Bytes,
+    ) -> Result<Progress, Failure> {
         match Incoming::receive(&mut self.metadata.incoming, manifest, offset, bytes) {
             Received::Part(len) => Ok(Progress::Wants(len)),
             Received::Damaged => Ok(damaged()),
-            Received::Whole(Incoming { manifest: Manifest { span, version, .. }, chunks, .. }) => {
+            Received::Whole(Incoming {
+                manifest: Manifest { span, version, .. },
+                chunks,
+                ..
+            }) => {
                 let restored = self.user.restore(version, chunks);
-                restored
-                    .map_err(|it| Failure(format!("the keys {span} of a split cannot be restored: {it}")))?;
+                restored.map_err(|it| {
+                    Failure(format!(
+                        "the keys {span} of a split cannot be restored: {it}"
+                    ))
+                })?;
                 Ok(self.open(span))
             }
         }
     }
 
     /// Replaces the responses. Any copy from after the seal knows all commands of the sealed keys, so a late copy does no harm.
-    fn take_responses(&mut self, manifest: Manifest, offset: u64, bytes: Bytes) -> Result<Progress, Failure> {
-        match Incoming::receive(&mut self.metadata.incoming_responses, manifest, offset, bytes) {
+    fn take_responses(
+        &mut self,
+        manifest: Manifest,
+        offset: u64,
+        bytes: Bytes,
+    ) -> Result<Progress, Failure> {
+        match Incoming::receive(
+            &mut self.metadata.incoming_responses,
+            manifest,
+            offset,
+            bytes,
+        ) {
             Received::Part(len) => Ok(Progress::Wants(len)),
             Received::Damaged => Ok(damaged()),
             Received::Whole(Incoming { chunks, len, .. }) => {
@@ -112,7 +164,11 @@ impl<S: Partition> Applying<'_, S> {
         offset: u64,
         bytes: Bytes,
     ) -> Result<Progress, Failure> {
-        let wanted = self.metadata.next_key.clone().unwrap_or_else(|| manifest.span.bounds().start);
+        let wanted = self
+            .metadata
+            .next_key
+            .clone()
+            .unwrap_or_else(|| manifest.span.bounds().start);
         let mut is_next = start == wanted;
         is_next |= mutated("shard/page-out-of-order");
         if !is_next {
@@ -121,12 +177,19 @@ impl<S: Partition> Applying<'_, S> {
         match Incoming::receive(&mut self.metadata.incoming, manifest, offset, bytes) {
             Received::Part(len) => Ok(Progress::WantsPage(wanted, len)),
             Received::Damaged => Ok(damaged()),
-            Received::Whole(Incoming { manifest, chunks, len }) => {
+            Received::Whole(Incoming {
+                manifest,
+                chunks,
+                len,
+            }) => {
                 if len > 0 {
                     self.user.insert_page(self.at, chunks.concat().into())?;
                 }
                 self.metadata.next_key.clone_from(&next);
-                Ok(next.map_or_else(|| self.open(manifest.span), |next| Progress::WantsPage(next, 0)))
+                Ok(next.map_or_else(
+                    || self.open(manifest.span),
+                    |next| Progress::WantsPage(next, 0),
+                ))
             }
         }
     }

@@ -28,13 +28,23 @@ pub(crate) trait Disk<S: StateMachine>: Send + Sync {
     fn delete(&self, range: KeyRange) -> S::Command;
 
     /// Returns the first page of `range`, or `None` if the state has no key in `range`.
-    fn page(&self, state: &S, range: &KeyRange, bytes_max: usize) -> Result<Option<EncodedPage>, PageError>;
+    fn page(
+        &self,
+        state: &S,
+        range: &KeyRange,
+        bytes_max: usize,
+    ) -> Result<Option<EncodedPage>, PageError>;
 
     /// Takes a view of `state`, and returns the function that copies the view with `records`. No command may be applied during this call.
     fn export_with(&self, state: &S, version: u32, records: Records) -> Result<ExportFn, Failure>;
 
     /// Runs `export`, and writes the pages of `range` in the copy to a temporary file. Also returns the highest version that a page needs.
-    fn spool(&self, export: ExportFn, range: KeyRange, bytes_max: usize) -> Result<(Spool, u32), Failure>;
+    fn spool(
+        &self,
+        export: ExportFn,
+        range: KeyRange,
+        bytes_max: usize,
+    ) -> Result<(Spool, u32), Failure>;
 }
 
 /// A [`Page`](crate::Page) with its command encoded.

@@ -53,16 +53,29 @@ pub(crate) struct Contents {
 impl Metadata {
     /// Returns the new group of the sealed half, and a range that contains the half.
     fn sealed_to(&self) -> Option<(GroupId, Span)> {
-        Some((self.outgoing?, Span::Range(KeyRange::starting_at(self.span.as_ref()?.bounds().end?))))
+        Some((
+            self.outgoing?,
+            Span::Range(KeyRange::starting_at(self.span.as_ref()?.bounds().end?)),
+        ))
     }
 
     /// Returns true if the keys `span` of `source` are in the sealed half, and false if they are served. Fails if the shard lacks them.
     fn is_sealed(&self, source: Source, span: &Span) -> Result<bool, Failure> {
         match source {
             Source::SealedFor(group) if self.outgoing == Some(group) => Ok(true),
-            Source::SealedFor(_) => Err(Failure("another host has released the upper half".to_owned())),
-            Source::Survivor if self.served().is_some_and(|served| served.covers(span)) => Ok(false),
-            Source::Survivor if self.sealed_to().is_some_and(|(_, sealed)| sealed.covers(span)) => Ok(true),
+            Source::SealedFor(_) => Err(Failure(
+                "another host has released the upper half".to_owned(),
+            )),
+            Source::Survivor if self.served().is_some_and(|served| served.covers(span)) => {
+                Ok(false)
+            }
+            Source::Survivor
+                if self
+                    .sealed_to()
+                    .is_some_and(|(_, sealed)| sealed.covers(span)) =>
+            {
+                Ok(true)
+            }
             Source::Survivor => Err(Failure("the replica does not have these keys".to_owned())),
         }
     }
@@ -92,7 +105,12 @@ pub(crate) trait AnyShard {
     fn sealed_to(&self) -> Option<(GroupId, Span)>;
 
     /// Returns the state of the keys `span` in `source`.
-    fn contents(&self, source: Source, span: &Span, chunk_bytes: usize) -> Result<Contents, Failure>;
+    fn contents(
+        &self,
+        source: Source,
+        span: &Span,
+        chunk_bytes: usize,
+    ) -> Result<Contents, Failure>;
 
     /// Returns the first page of `range` in `source`, or `None` if `range` has no key. The state must be on disk.
     fn page(
@@ -128,7 +146,10 @@ impl<S: Partition> AnyShard for Shard<S> {
 
     fn impediments(&self, now: LogTime) -> Vec<Impediment> {
         let restoring = self.metadata.is_fenced().then_some(Impediment::Restoring);
-        restoring.into_iter().chain(self.state.impediments(now)).collect()
+        restoring
+            .into_iter()
+            .chain(self.state.impediments(now))
+            .collect()
     }
 
     fn size(&self, now: Time) -> Size {
@@ -143,30 +164,54 @@ impl<S: Partition> AnyShard for Shard<S> {
         self.metadata.sealed_to()
     }
 
-    fn contents(&self, source: Source, span: &Span, chunk_bytes: usize) -> Result<Contents, Failure> {
+    fn contents(
+        &self,
+        source: Source,
+        span: &Span,
+        chunk_bytes: usize,
+    ) -> Result<Contents, Failure> {
         let version = self.version;
-        let encoded =
-            |responses: &Responses| (!responses.times().is_unused()).then(|| responses.encode().into());
+        let encoded = |responses: &Responses| {
+            (!responses.times().is_unused()).then(|| responses.encode().into())
+        };
         let memory = match &self.storage {
             Storage::Memory(memory) => memory,
             Storage::Disk(view) => {
                 return view.between_commits(|own, _| {
                     own.metadata.is_sealed(source, span)?;
-                    Ok(Contents { version: own.version, responses: encoded(&own.responses), snapshot: None })
+                    Ok(Contents {
+                        version: own.version,
+                        responses: encoded(&own.responses),
+                        snapshot: None,
+                    })
                 });
             }
         };
         let is_sealed = self.metadata.is_sealed(source, span)?;
-        let snapshot = memory.half.as_ref().filter(|_| is_sealed).unwrap_or(&self.state).snapshot_at(version);
-        let trimming = matches!(source, Source::Survivor).then(|| (memory.empty.clone(), span.bounds()));
+        let snapshot = memory
+            .half
+            .as_ref()
+            .filter(|_| is_sealed)
+            .unwrap_or(&self.state)
+            .snapshot_at(version);
+        let trimming =
+            matches!(source, Source::Survivor).then(|| (memory.empty.clone(), span.bounds()));
         let encode = move || {
             let chunks = chunks_of(snapshot, chunk_bytes)?;
-            let Some((empty, range)) = trimming.filter(|(_, range)| *range != KeyRange::all()) else {
+            let Some((empty, range)) = trimming.filter(|(_, range)| *range != KeyRange::all())
+            else {
                 return Ok(chunks);
             };
-            Ok(chunks_of(trimmed(empty(), version, chunks, &range)?.snapshot_at(version), chunk_bytes)?)
+            Ok(chunks_of(
+                trimmed(empty(), version, chunks, &range)?.snapshot_at(version),
+                chunk_bytes,
+            )?)
         };
-        Ok(Contents { version, responses: encoded(&memory.responses), snapshot: Some(Deferred::of(encode)) })
+        Ok(Contents {
+            version,
+            responses: encoded(&memory.responses),
+            snapshot: Some(Deferred::of(encode)),
+        })
     }
 
     fn page(
@@ -179,15 +224,22 @@ impl<S: Partition> AnyShard for Shard<S> {
             return Err(Failure("the state is in memory".to_owned()).into());
         };
         if let Source::SealedFor(_) = source {
-            self.metadata.is_sealed(source, &Span::Range(range.clone()))?;
+            self.metadata
+                .is_sealed(source, &Span::Range(range.clone()))?;
         }
         let page = view.disk().page(&self.state, &range, bytes_max)?;
-        if view.is_current() { Ok(page) } else { Err(Failure("the keys have changed".to_owned()).into()) }
+        if view.is_current() {
+            Ok(page)
+        } else {
+            Err(Failure("the keys have changed".to_owned()).into())
+        }
     }
 
     fn image(&self, chunk_bytes: usize) -> Result<Option<Deferred<(Image, Spool)>>, Failure> {
         let Storage::Disk(view) = &self.storage else {
-            let Some(span) = self.metadata.served().cloned() else { return Ok(None) };
+            let Some(span) = self.metadata.served().cloned() else {
+                return Ok(None);
+            };
             let (version, snapshot) = (self.version, self.state.snapshot_at(self.version));
             return Ok(Some(Deferred::of(move || {
                 let spool = Spool::in_memory(chunks_of(snapshot, chunk_bytes)?);
@@ -195,7 +247,9 @@ impl<S: Partition> AnyShard for Shard<S> {
             })));
         };
         view.between_commits(|own, user| {
-            let Some(span) = own.metadata.served().cloned() else { return Ok(None) };
+            let Some(span) = own.metadata.served().cloned() else {
+                return Ok(None);
+            };
             let (version, export, disk) = (own.version, user.export()?, view.shared_disk());
             let write = Deferred::of(move || {
                 let (spool, needed) = disk.spool(export, span.bounds(), chunk_bytes)?;
@@ -214,15 +268,24 @@ impl<S: Partition> AnyShard for Shard<S> {
             Storage::Memory(memory) => {
                 let mut empty = (memory.empty)();
                 empty.version_agreed(self.version);
-                let (empty, state) = (empty.snapshot_at(self.version), self.state.snapshot_at(self.version));
+                let (empty, state) = (
+                    empty.snapshot_at(self.version),
+                    self.state.snapshot_at(self.version),
+                );
                 Deferred::of(move || is_same_state(empty, state))
             }
         }
     }
 
     fn check_import(&self, id: u64, image: &Image) -> Deferred<()> {
-        let (Storage::Memory(memory), Some(Import::Receiving { id: receiving, tally, chunks })) =
-            (&self.storage, &self.metadata.import)
+        let (
+            Storage::Memory(memory),
+            Some(Import::Receiving {
+                id: receiving,
+                tally,
+                chunks,
+            }),
+        ) = (&self.storage, &self.metadata.import)
         else {
             return Deferred::of(|| Ok(()));
         };
@@ -249,7 +312,11 @@ fn trimmed<S: Partition>(
     if let Some(end) = &range.end {
         drop(state.split_off(end.as_ref()));
     }
-    Ok(if range.start.0.is_empty() { state } else { state.split_off(range.start.as_ref()) })
+    Ok(if range.start.0.is_empty() {
+        state
+    } else {
+        state.split_off(range.start.as_ref())
+    })
 }
 
 /// Compares the canonical encodings, without buffering more than the encoding of `small`.

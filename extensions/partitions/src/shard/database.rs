@@ -14,10 +14,10 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::{lock};
 use consensus_api::database::{
     Database, DigestFn, ExportFn, FIRST_RECORD_KEY, LastError, Records, Transaction,
 };
+use consensus_api::internal::lock;
 use consensus_api::{Failure, Index, LogTime};
 
 use crate::mutation::mutated;
@@ -72,17 +72,31 @@ pub(super) struct DiskView<S> {
 
 /// Returns the shard whose database is that of `state`.
 pub(crate) fn open<S: Partition>(state: S, disk: Arc<dyn Disk<S>>) -> Result<Shard<S>, Failure> {
-    let user = state.database().ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
+    let user = state
+        .database()
+        .ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
     let own = OwnState::load(&*user)?.unwrap_or_default();
     let published = Mutex::new(own.published(0));
     let (usage, changes) = Default::default();
-    Ok(Handle(Arc::new(ShardDatabase { user, disk, usage, own: Mutex::new(own), published, changes })).view())
+    Ok(Handle(Arc::new(ShardDatabase {
+        user,
+        disk,
+        usage,
+        own: Mutex::new(own),
+        published,
+        changes,
+    }))
+    .view())
 }
 
 /// Returns true if the database of `state` has never been written. The transaction of a shard's first step stores the head record.
 /// The node's first record marks the database of any other group.
 pub(crate) fn is_unused<S: Partition>(state: &S) -> bool {
-    let lacks = |key| state.database().is_some_and(|user| matches!(user.record(key), Ok(None)));
+    let lacks = |key| {
+        state
+            .database()
+            .is_some_and(|user| matches!(user.record(key), Ok(None)))
+    };
     lacks(HEAD_KEY) && lacks(FIRST_RECORD_KEY)
 }
 
@@ -106,7 +120,10 @@ impl<S: Partition> DiskView<S> {
     }
 
     /// Runs `read` between 2 transactions.
-    pub(super) fn between_commits<T>(&self, read: impl FnOnce(&OwnState, &dyn Database<S>) -> T) -> T {
+    pub(super) fn between_commits<T>(
+        &self,
+        read: impl FnOnce(&OwnState, &dyn Database<S>) -> T,
+    ) -> T {
         read(&lock(&self.database.own), &*self.database.user)
     }
 }
@@ -114,12 +131,21 @@ impl<S: Partition> DiskView<S> {
 impl OwnState {
     /// Reads the records, or returns `None` if the database has none.
     fn load<S: Partition>(user: &dyn Database<S>) -> Result<Option<Self>, Failure> {
-        let Some(head) = user.record(HEAD_KEY)? else { return Ok(None) };
+        let Some(head) = user.record(HEAD_KEY)? else {
+            return Ok(None);
+        };
         let (version, metadata, times): (u32, Metadata, Times) = match head.split_first() {
             Some((&FORMAT, head)) => responses::decode(head)?,
             Some((&FORMAT_WITH_ABANDONED, head)) => {
                 let (version, metadata, times, group) = responses::decode(head)?;
-                (version, Metadata { abandoned: Some(group), ..metadata }, times)
+                (
+                    version,
+                    Metadata {
+                        abandoned: Some(group),
+                        ..metadata
+                    },
+                    times,
+                )
             }
             _ => {
                 let cause = "the partition's records have an unknown format; use a newer program";
@@ -128,10 +154,15 @@ impl OwnState {
         };
         let mut responses = Responses::with_times(times);
         for bucket in (0..BUCKETS).filter(|_| !times.is_unused()) {
-            user.record(bucket_key(bucket))?.map_or(Ok(()), |bytes| responses.insert_bucket(&bytes))?;
+            user.record(bucket_key(bucket))?
+                .map_or(Ok(()), |bytes| responses.insert_bucket(&bytes))?;
         }
         drop(responses.take_changed_buckets());
-        Ok(Some(Self { version, metadata, responses }))
+        Ok(Some(Self {
+            version,
+            metadata,
+            responses,
+        }))
     }
 
     /// Returns the head record, and the records of `buckets`.
@@ -141,12 +172,17 @@ impl OwnState {
             None => responses::encode(&(FORMAT, fields)),
             Some(group) => responses::encode(&(FORMAT_WITH_ABANDONED, fields, group)),
         };
-        let buckets = buckets.map(|bucket| (bucket_key(bucket), self.responses.encode_bucket(bucket)));
+        let buckets =
+            buckets.map(|bucket| (bucket_key(bucket), self.responses.encode_bucket(bucket)));
         buckets.chain([(HEAD_KEY, head)]).collect()
     }
 
     fn published(&self, changes: u64) -> Published {
-        Published { version: self.version, metadata: self.metadata.clone(), changes }
+        Published {
+            version: self.version,
+            metadata: self.metadata.clone(),
+            changes,
+        }
     }
 }
 
@@ -171,9 +207,22 @@ impl<S: Partition> Handle<S> {
 impl<S: Partition> Database<Shard<S>> for Handle<S> {
     fn view(&self) -> Shard<S> {
         // Read the metadata first, so that the database is at least as new.
-        let Published { version, metadata, changes } = lock(&self.0.published).clone();
-        let storage = Storage::Disk(DiskView { database: self.0.clone(), changes });
-        Shard { metadata, state: self.0.user.view(), version, usage: self.0.usage.clone(), storage }
+        let Published {
+            version,
+            metadata,
+            changes,
+        } = lock(&self.0.published).clone();
+        let storage = Storage::Disk(DiskView {
+            database: self.0.clone(),
+            changes,
+        });
+        Shard {
+            metadata,
+            state: self.0.user.view(),
+            version,
+            usage: self.0.usage.clone(),
+            storage,
+        }
     }
 
     fn initial_digest(&self) -> Option<[u8; 16]> {
@@ -185,17 +234,38 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
     }
 
     fn commit(&self, version: u32, transaction: Transaction<'_, Shard<S>>) -> Result<(), Failure> {
-        let ShardDatabase { user, disk, usage, own, changes, .. } = &*self.0;
+        let ShardDatabase {
+            user,
+            disk,
+            usage,
+            own,
+            changes,
+            ..
+        } = &*self.0;
         let own = &mut *lock(own);
         let before = (own.version, own.metadata.clone(), own.responses.times());
         own.version = version;
         user.commit(version, &mut |execute| {
-            let OwnState { metadata, responses, .. } = own;
+            let OwnState {
+                metadata,
+                responses,
+                ..
+            } = own;
             let mut withdraws_keys = false;
             let mut records = transaction(&mut |at, command: ShardCommand<S::Command>| {
                 withdraws_keys |= command.withdraws_keys();
-                let user = UserState::Disk { execute: &mut *execute, disk: &**disk };
-                Applying { at, metadata, responses, usage, user }.apply(command)
+                let user = UserState::Disk {
+                    execute: &mut *execute,
+                    disk: &**disk,
+                };
+                Applying {
+                    at,
+                    metadata,
+                    responses,
+                    usage,
+                    user,
+                }
+                .apply(command)
             })?;
             changes.fetch_add(withdraws_keys.into(), Ordering::SeqCst);
             let mut buckets: Vec<u32> = own.responses.take_changed_buckets().collect();
@@ -217,7 +287,11 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
     }
 
     fn next_timer(&self) -> Result<Option<(LogTime, ShardCommand<S::Command>)>, Failure> {
-        self.call(|own, user| Ok(user.next_timer()?.and_then(|timer| own.metadata.served_timer::<S>(timer))))
+        self.call(|own, user| {
+            Ok(user
+                .next_timer()?
+                .and_then(|timer| own.metadata.served_timer::<S>(timer)))
+        })
     }
 
     fn replace(
@@ -230,8 +304,12 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
         let own = &mut *lock(&self.0.own);
         self.0.changes.fetch_add(1, Ordering::SeqCst);
         self.0.user.replace(index, version, from, records)?;
-        let in_memory =
-            || Failure("the snapshot belongs to a partition in memory, which cannot move to disk".to_owned());
+        let in_memory = || {
+            Failure(
+                "the snapshot belongs to a partition in memory, which cannot move to disk"
+                    .to_owned(),
+            )
+        };
         *own = OwnState::load(&*self.0.user)?.ok_or_else(in_memory)?;
         self.0.usage.count_replacement();
         self.publish(own);
@@ -241,7 +319,9 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
     fn export(&self) -> Result<ExportFn, Failure> {
         self.call(|own, user| {
             let buckets = (0..BUCKETS).filter(|_| !own.responses.times().is_unused());
-            self.0.disk.export_with(&user.view(), own.version, own.records(buckets))
+            self.0
+                .disk
+                .export_with(&user.view(), own.version, own.records(buckets))
         })
     }
 
@@ -257,4 +337,3 @@ impl<S: Partition> Database<Shard<S>> for Handle<S> {
         self.0.user.last_error()
     }
 }
-

@@ -18,13 +18,14 @@ pub(crate) enum Factory<S> {
 impl<S: Partition> Factory<S> {
     /// Rejects a state machine that keeps its state on disk, but was opened as a state in memory.
     pub(crate) fn check(&self) -> Result<(), OptionError> {
-        let Self::Memory(empty) = self else { return Ok(()) };
+        let Self::Memory(empty) = self else {
+            return Ok(());
+        };
         let state = empty();
         if state.applied().is_none() && state.database().is_none() {
             return Ok(());
         }
-        let problem =
-            "keeps its state on a disk of its own; implement `DiskPartition`, and call `open_on_disk`";
+        let problem = "keeps its state on a disk of its own; implement `DiskPartition`, and call `open_on_disk`";
         Err(OptionError::new("state machine", problem))
     }
 
@@ -41,7 +42,12 @@ impl<S: Partition> Factory<S> {
     ) -> Result<Shard<S>, Failure> {
         match self.clone() {
             Self::Memory(empty) => Ok(Shard::new(empty)),
-            Self::Disk(disk) => run(node, move || database::open(disk.open(group, has_log)?, disk)).await,
+            Self::Disk(disk) => {
+                run(node, move || {
+                    database::open(disk.open(group, has_log)?, disk)
+                })
+                .await
+            }
         }
     }
 
@@ -66,7 +72,9 @@ async fn run<T: Send + 'static>(
     node: &AnyNode,
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
-    node.run_blocking(work).await.map_err(|error| Failure(error.to_string()))?
+    node.run_blocking(work)
+        .await
+        .map_err(|error| Failure(error.to_string()))?
 }
 
 impl<S> Clone for Factory<S> {

@@ -17,7 +17,11 @@ pub(crate) enum ImportStep {
     /// Stops serving, if no command was applied since the `Watch` with this index.
     Fence(Index),
     /// Delivers a chunk, which needs `version` of the user's state machine. On disk, each chunk is a page.
-    Chunk { number: u64, version: u32, bytes: Bytes },
+    Chunk {
+        number: u64,
+        version: u32,
+        bytes: Bytes,
+    },
     /// Checks that the chunks are those of the image, and restores a state in memory. The shard stays fenced.
     Load(Image),
     /// Serves the loaded state. Does nothing in a shard that is not fenced.
@@ -74,7 +78,12 @@ impl Import {
     pub(super) fn stage_of(&self, wanted: u64) -> Option<ImportStage> {
         let (id, stage) = match self {
             Self::Watching(_) => return None,
-            Self::Receiving { id, tally, .. } => (id, ImportStage::Receiving { chunks: tally.chunks }),
+            Self::Receiving { id, tally, .. } => (
+                id,
+                ImportStage::Receiving {
+                    chunks: tally.chunks,
+                },
+            ),
             Self::Loaded { id } => (id, ImportStage::Loaded),
             Self::Opened { id } => (id, ImportStage::Opened),
         };

@@ -55,6 +55,8 @@ impl Metadata {
         &self,
         (due, command): (LogTime, S::Command),
     ) -> Option<(LogTime, ShardCommand<S::Command>)> {
-        self.served()?.contains_all(S::keys(&command)).then(|| (due, ShardCommand::of_timer(command)))
+        self.served()?
+            .contains_all(S::keys(&command))
+            .then(|| (due, ShardCommand::of_timer(command)))
     }
 }

@@ -74,8 +74,18 @@ impl<S: Partition> Shard<S> {
     /// Returns an empty shard in memory.
     pub(crate) fn new(empty: Empty<S>) -> Self {
         let state = empty();
-        let storage = Storage::Memory(Memory { half: None, responses: Responses::default(), empty });
-        Self { metadata: Metadata::default(), state, version: 0, usage: Arc::default(), storage }
+        let storage = Storage::Memory(Memory {
+            half: None,
+            responses: Responses::default(),
+            empty,
+        });
+        Self {
+            metadata: Metadata::default(),
+            state,
+            version: 0,
+            usage: Arc::default(),
+            storage,
+        }
     }
 
     #[cfg(test)]
@@ -84,10 +94,15 @@ impl<S: Partition> Shard<S> {
     }
 
     pub(crate) fn query(&self, shard_query: ShardQuery<S::Query>) -> Reply<S::Answer> {
-        let mut is_served = self.metadata.served().is_some_and(|span| shard_query.is_within::<S>(span));
+        let mut is_served = self
+            .metadata
+            .served()
+            .is_some_and(|span| shard_query.is_within::<S>(span));
         is_served |= mutated("shard/reads-any-key");
         let answer = is_served.then(|| self.state.query(shard_query.query));
-        answer.filter(|_| self.is_current()).map_or(Reply::Elsewhere, Reply::Done)
+        answer
+            .filter(|_| self.is_current())
+            .map_or(Reply::Elsewhere, Reply::Done)
     }
 
     /// Returns false if the state may no longer match the metadata. A read of a state on disk runs beside the commands, and a split may
@@ -107,7 +122,8 @@ impl<S: Partition> StateMachine for Shard<S> {
 
     /// Not used by the node, which calls [`try_apply`](Self::try_apply).
     fn apply(&mut self, at: ApplyContext, shard_command: Self::Command) -> Self::Response {
-        self.try_apply(at, shard_command).unwrap_or_else(|failure| Reply::Step(Progress::Refused(failure.0)))
+        self.try_apply(at, shard_command)
+            .unwrap_or_else(|failure| Reply::Step(Progress::Refused(failure.0)))
     }
 
     fn try_apply(
@@ -115,10 +131,35 @@ impl<S: Partition> StateMachine for Shard<S> {
         at: ApplyContext,
         shard_command: Self::Command,
     ) -> Result<Self::Response, Failure> {
-        let Self { metadata, state, version, usage, storage } = self;
-        let Storage::Memory(Memory { half, responses, empty }) = storage else { return Err(read_only()) };
-        let user = UserState::Memory { state, half, empty, version: *version };
-        Applying { at, metadata, responses, usage, user }.apply(shard_command)
+        let Self {
+            metadata,
+            state,
+            version,
+            usage,
+            storage,
+        } = self;
+        let Storage::Memory(Memory {
+            half,
+            responses,
+            empty,
+        }) = storage
+        else {
+            return Err(read_only());
+        };
+        let user = UserState::Memory {
+            state,
+            half,
+            empty,
+            version: *version,
+        };
+        Applying {
+            at,
+            metadata,
+            responses,
+            usage,
+            user,
+        }
+        .apply(shard_command)
     }
 
     fn next_timer(&self) -> Option<(LogTime, Self::Command)> {
@@ -164,7 +205,10 @@ impl<S: Partition> StateMachine for Shard<S> {
     fn version_agreed(&mut self, version: u32) {
         self.version = version;
         self.state.version_agreed(version);
-        if let Storage::Memory(Memory { half: Some(half), .. }) = &mut self.storage {
+        if let Storage::Memory(Memory {
+            half: Some(half), ..
+        }) = &mut self.storage
+        {
             half.version_agreed(version);
         }
     }

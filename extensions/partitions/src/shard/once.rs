@@ -58,7 +58,9 @@ impl<T: Payload> Payload for Once<T> {
             Ok(APPLIED) => T::decode(bytes).map(Self::Applied),
             Ok(FORGOTTEN) if bytes.is_empty() => Ok(Self::Forgotten),
             Ok(UNTIMELY) => u64::decode(bytes).map(|now_ms| Self::Untimely { now_ms }),
-            _ => Err(PayloadError("unknown result of an exactly-once command".to_owned())),
+            _ => Err(PayloadError(
+                "unknown result of an exactly-once command".to_owned(),
+            )),
         }
     }
 }

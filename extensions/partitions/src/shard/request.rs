@@ -25,7 +25,10 @@ pub(crate) struct ShardCommand<C> {
 
 impl<C: Payload> ShardCommand<C> {
     pub(super) fn of_timer(command: C) -> Self {
-        Self { bytes: command_bytes(&command), content: Content::Command(command) }
+        Self {
+            bytes: command_bytes(&command),
+            content: Content::Command(command),
+        }
     }
 
     /// Returns the size of the encoding in bytes.
@@ -35,7 +38,10 @@ impl<C: Payload> ShardCommand<C> {
 
     /// Returns true if the command may end the service of some keys, or may delete keys.
     pub(super) const fn withdraws_keys(&self) -> bool {
-        matches!(self.content, Content::Step(Step::Seal { .. } | Step::Release(_) | Step::Import { .. }))
+        matches!(
+            self.content,
+            Content::Step(Step::Seal { .. } | Step::Release(_) | Step::Import { .. })
+        )
     }
 
     /// Returns the user's command, unless it is an exactly-once command.
@@ -67,7 +73,9 @@ pub(crate) fn command_bytes(command: &impl Payload) -> Result<Bytes, PayloadErro
 
 /// Encodes an exactly-once command. `command` is the encoding of the user's command.
 pub(crate) fn once_bytes(id: RequestId, command: &[u8]) -> Result<Bytes, PayloadError> {
-    Ok([&encode_with_header(&[ONCE], &id)?, command].concat().into())
+    Ok([&encode_with_header(&[ONCE], &id)?, command]
+        .concat()
+        .into())
 }
 
 /// Returns true if `bytes` encodes an exactly-once command.
@@ -91,7 +99,10 @@ pub(crate) fn query_bytes(
     )
 }
 
-pub(crate) fn encode_with_header(header: &[u8], value: &impl Payload) -> Result<Bytes, PayloadError> {
+pub(crate) fn encode_with_header(
+    header: &[u8],
+    value: &impl Payload,
+) -> Result<Bytes, PayloadError> {
     // Most values fit, and then need a single allocation.
     let mut bytes = BytesMut::with_capacity(256);
     bytes.put_slice(header);
@@ -101,8 +112,13 @@ pub(crate) fn encode_with_header(header: &[u8], value: &impl Payload) -> Result<
 
 /// Encodes a response, or the answer to a query.
 pub(crate) fn encoded(response: &impl Payload, is_command: bool) -> Result<Bytes, Error> {
-    let what = if is_command { "the command was applied, but its response" } else { "the answer" };
-    let unsendable = |error| Error::undeliverable(is_command, format!("{what} cannot be encoded: {error}"));
+    let what = if is_command {
+        "the command was applied, but its response"
+    } else {
+        "the answer"
+    };
+    let unsendable =
+        |error| Error::undeliverable(is_command, format!("{what} cannot be encoded: {error}"));
     encode_with_header(&[], response).map_err(unsendable)
 }
 
@@ -127,7 +143,10 @@ impl<C: Payload> Payload for ShardCommand<C> {
             }
             _ => return Err(unknown_kind()),
         };
-        Ok(Self { bytes: Ok(bytes), content })
+        Ok(Self {
+            bytes: Ok(bytes),
+            content,
+        })
     }
 
     /// Returns the stored bytes without a round-trip check, because a routed command was decoded from them.
@@ -163,7 +182,11 @@ impl<Q: Payload> Payload for ShardQuery<Q> {
     fn decode(bytes: Bytes) -> Result<Self, PayloadError> {
         let ((is_stale, span), rest) =
             postcard::take_from_bytes(&bytes).map_err(|error| PayloadError(error.to_string()))?;
-        Ok(Self { is_stale, span, query: Q::decode(bytes.slice(bytes.len() - rest.len()..))? })
+        Ok(Self {
+            is_stale,
+            span,
+            query: Q::decode(bytes.slice(bytes.len() - rest.len()..))?,
+        })
     }
 }
 

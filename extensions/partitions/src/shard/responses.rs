@@ -123,10 +123,15 @@ impl Responses {
         });
         client.newest_ms = client.newest_ms.max(id.issued_ms);
         client.acknowledged = client.acknowledged.max(id.acknowledged.min(id.sequence));
-        while let Some(oldest) = client.records.first_entry().filter(|it| *it.key() < client.acknowledged) {
+        while let Some(oldest) = client
+            .records
+            .first_entry()
+            .filter(|it| *it.key() < client.acknowledged)
+        {
             client.bytes -= record_bytes(oldest.remove().as_ref());
         }
-        let response = response.filter(|response| client.bytes + response.len() <= CLIENT_BYTES_MAX);
+        let response =
+            response.filter(|response| client.bytes + response.len() <= CLIENT_BYTES_MAX);
         let response = response.map(Bytes::copy_from_slice);
         client.bytes += record_bytes(response.as_ref());
         client.records.insert(id.sequence, response);
@@ -146,12 +151,20 @@ impl Responses {
 
     /// Advances the clock. It stays above the floor, so that a new request is always possible.
     fn advance(&mut self, time: LogTime) {
-        self.times.now_ms = self.times.now_ms.max(time.0).max(self.times.floor_ms.saturating_add(1));
+        self.times.now_ms = self
+            .times
+            .now_ms
+            .max(time.0)
+            .max(self.times.floor_ms.saturating_add(1));
     }
 
     fn raise_floor(&mut self, floor_ms: u64) {
         self.times.floor_ms = self.times.floor_ms.max(floor_ms);
-        while let Some(&(_, id)) = self.by_age.first().filter(|(newest_ms, _)| *newest_ms <= floor_ms) {
+        while let Some(&(_, id)) = self
+            .by_age
+            .first()
+            .filter(|(newest_ms, _)| *newest_ms <= floor_ms)
+        {
             self.remove(id);
         }
     }
@@ -181,18 +194,28 @@ impl Responses {
     /// Decodes a table. All its buckets count as changed.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Failure> {
         let (times, clients) = decode(bytes)?;
-        let mut table = Self { changed_buckets: u64::MAX, ..Self::with_times(times) };
+        let mut table = Self {
+            changed_buckets: u64::MAX,
+            ..Self::with_times(times)
+        };
         table.extend(clients);
         Ok(table)
     }
 
     pub(super) fn with_times(times: Times) -> Self {
-        Self { times, ..Self::default() }
+        Self {
+            times,
+            ..Self::default()
+        }
     }
 
     pub(super) fn encode_bucket(&self, bucket: u32) -> Vec<u8> {
         let clients = self.clients.range(u128::from(bucket) << BUCKET_SHIFT..);
-        encode(&clients.take_while(|(id, _)| *id >> BUCKET_SHIFT == bucket.into()).collect::<Vec<_>>())
+        encode(
+            &clients
+                .take_while(|(id, _)| *id >> BUCKET_SHIFT == bucket.into())
+                .collect::<Vec<_>>(),
+        )
     }
 
     pub(super) fn insert_bucket(&mut self, bytes: &[u8]) -> Result<(), Failure> {
@@ -206,7 +229,10 @@ impl Responses {
 
     fn extend(&mut self, clients: Vec<(u128, Client)>) {
         for (id, mut client) in clients {
-            let records = client.records.values().map(|response| record_bytes(response.as_ref()));
+            let records = client
+                .records
+                .values()
+                .map(|response| record_bytes(response.as_ref()));
             client.bytes = CLIENT_OVERHEAD_BYTES + records.sum::<usize>();
             self.insert(id, client);
         }
@@ -219,13 +245,16 @@ fn record_bytes(response: Option<&Bytes>) -> usize {
 
 /// Encodes a part of a shard's own state.
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
-    postcard::to_stdvec(value).expect("the shard's own types have known lengths, so they always encode")
+    postcard::to_stdvec(value)
+        .expect("the shard's own types have known lengths, so they always encode")
 }
 
 /// Decodes a part of a shard's own state.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Failure> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        _ => Err(Failure("the records of the partition are damaged".to_owned())),
+        _ => Err(Failure(
+            "the records of the partition are damaged".to_owned(),
+        )),
     }
 }

@@ -24,12 +24,22 @@ pub(crate) enum Size {
 }
 
 pub(super) fn measure<S: Partition>(shard: &Shard<S>, now: Time) -> Size {
-    if let Some(bytes) = shard.state.size_bytes().or_else(|| shard.usage.cached_bytes(now)) {
+    if let Some(bytes) = shard
+        .state
+        .size_bytes()
+        .or_else(|| shard.usage.cached_bytes(now))
+    {
         return Size::Known(Ok(bytes));
     }
     let (usage, totals) = (shard.usage.clone(), shard.usage.totals());
     // The result is cached even if the caller has timed out, so that its next call succeeds.
-    let cache = move |bytes: &u64| usage.cache(Measurement { bytes: *bytes, time: now, totals });
+    let cache = move |bytes: &u64| {
+        usage.cache(Measurement {
+            bytes: *bytes,
+            time: now,
+            totals,
+        })
+    };
     if let Storage::Disk(view) = &shard.storage {
         return Size::Known(bytes_on_disk(shard, view.disk()).inspect(cache));
     }
@@ -38,7 +48,11 @@ pub(super) fn measure<S: Partition>(shard: &Shard<S>, now: Time) -> Size {
 }
 
 pub(super) fn find_split_key<S: Partition>(shard: &Shard<S>) -> Result<Option<Key>, Failure> {
-    let Some(span) = shard.metadata.served().filter(|span| span.range().is_some()) else {
+    let Some(span) = shard
+        .metadata
+        .served()
+        .filter(|span| span.range().is_some())
+    else {
         return Ok(None);
     };
     // A split that is abandoned again would interrupt the service of the upper half each time.
@@ -63,7 +77,10 @@ fn bytes_on_disk<S: Partition>(shard: &Shard<S>, disk: &dyn Disk<S>) -> Result<u
     Ok(read_pages(shard, disk, PAGE_BYTES, u64::MAX)?.0)
 }
 
-fn middle_on_disk<S: Partition>(shard: &Shard<S>, disk: &dyn Disk<S>) -> Result<Option<Key>, Failure> {
+fn middle_on_disk<S: Partition>(
+    shard: &Shard<S>,
+    disk: &dyn Disk<S>,
+) -> Result<Option<Key>, Failure> {
     let bytes = bytes_on_disk(shard, disk)?;
     let page_bytes = (bytes / PAGES_MIN).clamp(1, PAGE_BYTES as u64) as usize;
     Ok(read_pages(shard, disk, page_bytes, bytes / 2)?.1)
@@ -76,7 +93,9 @@ fn read_pages<S: Partition>(
     page_bytes: usize,
     bytes_max: u64,
 ) -> Result<(u64, Option<Key>), Failure> {
-    let Some(span) = shard.span() else { return Ok((0, None)) };
+    let Some(span) = shard.span() else {
+        return Ok((0, None));
+    };
     let (mut rest, mut bytes, mut boundary) = (span.bounds(), 0, None);
     while bytes < bytes_max
         && let Some(page) = disk.page(&shard.state, &rest, page_bytes)?
@@ -84,7 +103,10 @@ fn read_pages<S: Partition>(
         bytes += page.command.len() as u64;
         let Some(start) = page.next else { break };
         boundary = Some(start.clone());
-        rest = KeyRange { start, end: rest.end };
+        rest = KeyRange {
+            start,
+            end: rest.end,
+        };
     }
     Ok((bytes, boundary))
 }

@@ -51,7 +51,12 @@ impl<T> ShardSnapshot<T> {
             responses = Responses::default();
         }
         let half = half.map(|half| half.snapshot_at(version));
-        Self { metadata, responses, half, state: shard.state.snapshot_at(version) }
+        Self {
+            metadata,
+            responses,
+            half,
+            state: shard.state.snapshot_at(version),
+        }
     }
 }
 
@@ -102,7 +107,9 @@ fn write_part(part: impl Snapshot, out: &mut dyn Write) -> io::Result<()> {
 fn write_chunks(chunks: &[impl AsRef<[u8]>], out: &mut dyn Write) -> io::Result<()> {
     let len: u64 = chunks.iter().map(|chunk| chunk.as_ref().len() as u64).sum();
     out.write_all(&len.to_le_bytes())?;
-    chunks.iter().try_for_each(|chunk| out.write_all(chunk.as_ref()))
+    chunks
+        .iter()
+        .try_for_each(|chunk| out.write_all(chunk.as_ref()))
 }
 
 fn read_part<T>(
@@ -114,7 +121,11 @@ fn read_part<T>(
     let mut part = from.take(u64::from_le_bytes(len));
     let value = read(&mut part)?;
     io::copy(&mut part, &mut io::sink())?;
-    if part.limit() == 0 { Ok(value) } else { Err(Failure("the snapshot is cut short".to_owned())) }
+    if part.limit() == 0 {
+        Ok(value)
+    } else {
+        Err(Failure("the snapshot is cut short".to_owned()))
+    }
 }
 
 fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses), Failure> {
@@ -124,7 +135,15 @@ fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses), Failure> {
         [BLANK] => Ok(Default::default()),
         [RELEASED] => {
             let (span, outgoing, incoming) = read_part(from, SerdeSnapshot::read_from)?;
-            Ok((Metadata { span, outgoing, incoming, ..Metadata::default() }, Responses::default()))
+            Ok((
+                Metadata {
+                    span,
+                    outgoing,
+                    incoming,
+                    ..Metadata::default()
+                },
+                Responses::default(),
+            ))
         }
         [WITH_RESPONSES] => {
             let metadata = read_part(from, SerdeSnapshot::read_from)?;
@@ -132,9 +151,9 @@ fn read_header(from: &mut dyn Read) -> Result<(Metadata, Responses), Failure> {
             read_part(from, |part| Ok(part.read_to_end(&mut responses)?))?;
             Ok((metadata, Responses::decode(&responses)?))
         }
-        [other] => {
-            Err(Failure(format!("the snapshot of a partition has format {other}; use a newer program")))
-        }
+        [other] => Err(Failure(format!(
+            "the snapshot of a partition has format {other}; use a newer program"
+        ))),
     }
 }
 
@@ -143,7 +162,9 @@ pub(super) fn restore<S: Partition>(
     version: u32,
     from: &mut dyn Read,
 ) -> Result<(), Failure> {
-    let Storage::Memory(memory) = &mut shard.storage else { return Err(read_only()) };
+    let Storage::Memory(memory) = &mut shard.storage else {
+        return Err(read_only());
+    };
     shard.usage.count_replacement();
     (shard.metadata, memory.responses) = read_header(from)?;
     memory.half = None;
@@ -157,7 +178,12 @@ pub(super) fn restore<S: Partition>(
 pub(super) fn proofread<S: Partition>(version: u32, from: &mut dyn Read) -> Result<(), Failure> {
     let mut format = [0];
     from.read_exact(&mut format)?;
-    if format != [CHECKPOINT] && read_header(&mut format.chain(&mut *from))?.0.outgoing.is_some() {
+    if format != [CHECKPOINT]
+        && read_header(&mut format.chain(&mut *from))?
+            .0
+            .outgoing
+            .is_some()
+    {
         read_part(from, |part| S::proofread(version, part))?;
     }
     S::proofread(version, from)

@@ -17,7 +17,11 @@ use crate::image::Image;
 use crate::tests::table::{Append, DUE, Lookup, Rows, Table};
 use crate::{KeyRange, Span};
 
-const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(0) };
+const AT: ApplyContext = ApplyContext {
+    index: Index(1),
+    offset: 0,
+    time: LogTime(0),
+};
 const NEW_GROUP: GroupId = GroupId(2);
 /// The snapshot of a shard with the response to `once_command(&["m"])`, which is fenced by the import 7.
 const STORED_SNAPSHOT: &[u8] = include_bytes!("../tests/data/a999b19a/snapshot");
@@ -39,7 +43,10 @@ fn step(shard: &mut Shard<Table>, step: &Step) -> Progress {
 
 fn append(shard: &mut Shard<Table>, keys: &[&str], value: u64) -> Reply<usize> {
     let command = Append(keys.iter().map(|key| (*key).into()).collect(), value);
-    shard.apply(AT, ShardCommand::decode(command_bytes(&command).unwrap()).unwrap())
+    shard.apply(
+        AT,
+        ShardCommand::decode(command_bytes(&command).unwrap()).unwrap(),
+    )
 }
 
 fn run_query(shard: &Shard<Table>, lookup: &Lookup, span: Option<&Span>) -> Reply<Rows> {
@@ -48,8 +55,13 @@ fn run_query(shard: &Shard<Table>, lookup: &Lookup, span: Option<&Span>) -> Repl
 
 /// Returns the version and the snapshot of the sealed half.
 fn half_of(shard: &Shard<Table>) -> Option<(u32, Bytes)> {
-    let contents = shard.contents(Source::SealedFor(NEW_GROUP), &upper(), 4).ok()?;
-    Some((contents.version, contents.snapshot.unwrap().run().unwrap().concat().into()))
+    let contents = shard
+        .contents(Source::SealedFor(NEW_GROUP), &upper(), 4)
+        .ok()?;
+    Some((
+        contents.version,
+        contents.snapshot.unwrap().run().unwrap().concat().into(),
+    ))
 }
 
 fn snapshot(shard: &Shard<Table>) -> Vec<u8> {
@@ -68,32 +80,72 @@ fn restored(shard: &Shard<Table>) -> Shard<Table> {
 /// Returns a shard that held `a`, `m` and `z`, and has sealed the keys from `m` on.
 fn sealed() -> Shard<Table> {
     let mut shard = empty();
-    assert_eq!(append(&mut shard, &["a"], 0), Reply::Elsewhere, "the shard has not opened");
+    assert_eq!(
+        append(&mut shard, &["a"], 0),
+        Reply::Elsewhere,
+        "the shard has not opened"
+    );
     step(&mut shard, &Step::Open(Span::Range(KeyRange::all())));
     assert_eq!(append(&mut shard, &["a", "m", "z"], 1), Reply::Done(0));
-    assert_eq!(step(&mut shard, &Step::Seal { at: "m".into(), to: NEW_GROUP }), Progress::Sealed);
+    assert_eq!(
+        step(
+            &mut shard,
+            &Step::Seal {
+                at: "m".into(),
+                to: NEW_GROUP
+            }
+        ),
+        Progress::Sealed
+    );
     shard
 }
 
 #[test]
 fn seal_rejects_keys_and_keeps_half_until_release() {
-    let (mut shard, seal) = (restored(&sealed()), Step::Seal { at: "m".into(), to: NEW_GROUP });
+    let (mut shard, seal) = (
+        restored(&sealed()),
+        Step::Seal {
+            at: "m".into(),
+            to: NEW_GROUP,
+        },
+    );
     step(&mut shard, &Step::Open(Span::Range(KeyRange::all())));
     assert_eq!(append(&mut shard, &["a", "m"], 2), Reply::Elsewhere);
-    assert_eq!(append(&mut shard, &["a"], 3), Reply::Done(1), "the refused command has done nothing");
-    assert_eq!(run_query(&shard, &Lookup::Last("m".into()), None), Reply::Elsewhere);
     assert_eq!(
-        run_query(&shard, &Lookup::Rows(KeyRange::all()), Some(&Span::Range(KeyRange::all()))),
+        append(&mut shard, &["a"], 3),
+        Reply::Done(1),
+        "the refused command has done nothing"
+    );
+    assert_eq!(
+        run_query(&shard, &Lookup::Last("m".into()), None),
         Reply::Elsewhere
     );
-    let next = Step::Seal { at: "c".into(), to: GroupId(3) };
+    assert_eq!(
+        run_query(
+            &shard,
+            &Lookup::Rows(KeyRange::all()),
+            Some(&Span::Range(KeyRange::all()))
+        ),
+        Reply::Elsewhere
+    );
+    let next = Step::Seal {
+        at: "c".into(),
+        to: GroupId(3),
+    };
     assert!(matches!(step(&mut shard, &next), Progress::Refused(_)));
     step(&mut shard, &Step::Release(GroupId(3)));
     assert_eq!(step(&mut shard, &seal), Progress::Sealed);
     step(&mut shard, &Step::Release(NEW_GROUP));
-    assert_eq!((step(&mut shard, &seal), half_of(&shard)), (Progress::Done, None));
+    assert_eq!(
+        (step(&mut shard, &seal), half_of(&shard)),
+        (Progress::Done, None)
+    );
     assert_eq!(step(&mut shard, &next), Progress::Sealed);
-    assert_eq!(step(&mut shard, &seal), Progress::Done, "a late seal takes nothing from the next split");
+    assert_eq!(
+        step(&mut shard, &seal),
+        Progress::Done,
+        "a late seal takes nothing from the next split"
+    );
 }
 
 fn chunks(bytes: &Bytes, len: usize) -> Vec<Step> {
@@ -119,8 +171,14 @@ fn take_chunks_in_any_order_opens_new_group() {
             new_group = restored(&new_group);
         }
         assert_eq!(append(&mut new_group, &["z", "m"], 3), Reply::Done(1));
-        assert!(all.iter().all(|late| step(&mut new_group, late) == Progress::Done));
-        assert_eq!(new_group.state.0, [("m".into(), vec![1, 3]), ("z".into(), vec![1, 3])].into());
+        assert!(
+            all.iter()
+                .all(|late| step(&mut new_group, late) == Progress::Done)
+        );
+        assert_eq!(
+            new_group.state.0,
+            [("m".into(), vec![1, 3]), ("z".into(), vec![1, 3])].into()
+        );
         assert_eq!(append(&mut new_group, &["a"], 4), Reply::Elsewhere);
     }
 }
@@ -130,24 +188,52 @@ fn take_damaged_half_is_rejected_and_failed_restore_stops_replica() {
     let (_, bytes) = half_of(&sealed()).unwrap();
     let mut damaged = bytes.to_vec();
     damaged[4] ^= 2;
-    let damaged =
-        Step::Take { manifest: Manifest::of(upper(), 0, from_ref(&bytes)), offset: 0, bytes: damaged.into() };
+    let damaged = Step::Take {
+        manifest: Manifest::of(upper(), 0, from_ref(&bytes)),
+        offset: 0,
+        bytes: damaged.into(),
+    };
     let mut new_group = empty();
-    assert!(matches!(step(&mut new_group, &damaged), Progress::Refused(_)));
+    assert!(matches!(
+        step(&mut new_group, &damaged),
+        Progress::Refused(_)
+    ));
     assert_eq!(new_group.span(), None);
-    let unreadable = step_bytes(&chunks(&bytes.slice(..4), 9)[0]).and_then(ShardCommand::decode).unwrap();
-    assert!(empty().try_apply(AT, unreadable).unwrap_err().0.contains("cannot be restored"));
+    let unreadable = step_bytes(&chunks(&bytes.slice(..4), 9)[0])
+        .and_then(ShardCommand::decode)
+        .unwrap();
+    assert!(
+        empty()
+            .try_apply(AT, unreadable)
+            .unwrap_err()
+            .0
+            .contains("cannot be restored")
+    );
     assert_eq!(step(&mut new_group, &chunks(&bytes, 9)[0]), Progress::Done);
 }
 
 /// Logs and snapshots of released versions hold these bytes.
 #[test]
 fn encoding_matches_released_bytes() {
-    assert_eq!(snapshot(&empty()), [0, 0], "a node treats an all-zero snapshot as no state");
+    assert_eq!(
+        snapshot(&empty()),
+        [0, 0],
+        "a node treats an all-zero snapshot as no state"
+    );
     let header = b"\x01\x09\0\0\0\0\0\0\0\x01\x00\x00\x01\x01m\x01\x02\x00";
     let half = b"\x09\0\0\0\0\0\0\0\x02\x01m\x01\x01\x01z\x01\x01";
-    assert_eq!(snapshot(&sealed()), [&header[..], half, b"\x01\x01a\x01\x01"].concat());
-    assert_eq!(step_bytes(&Step::Seal { at: "m".into(), to: NEW_GROUP }).unwrap(), b"\x01\x02\x01m\x02"[..]);
+    assert_eq!(
+        snapshot(&sealed()),
+        [&header[..], half, b"\x01\x01a\x01\x01"].concat()
+    );
+    assert_eq!(
+        step_bytes(&Step::Seal {
+            at: "m".into(),
+            to: NEW_GROUP
+        })
+        .unwrap(),
+        b"\x01\x02\x01m\x02"[..]
+    );
     assert_eq!(command_bytes(&7_u8).unwrap(), [0, 7][..]);
 }
 
@@ -158,45 +244,117 @@ fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
     step(&mut shard, &Step::Open(upper()));
     let once = once_command(&["m"]);
     assert_eq!(once, b"\x03\x05\x06\x02\x08\x01\x01m\x01"[..]);
-    assert_eq!(shard.apply(AT, ShardCommand::decode(once).unwrap()), Reply::Once(Once::Applied(0)));
-    step(&mut shard, &Step::Import { id: 7, span: upper(), step: ImportStep::Watch });
-    step(&mut shard, &Step::Import { id: 7, span: upper(), step: ImportStep::Fence(AT.index) });
-    let chunk = ImportStep::Chunk { number: 0, version: 1, bytes: Bytes::new() };
-    step(&mut shard, &Step::Import { id: 7, span: upper(), step: chunk });
+    assert_eq!(
+        shard.apply(AT, ShardCommand::decode(once).unwrap()),
+        Reply::Once(Once::Applied(0))
+    );
+    step(
+        &mut shard,
+        &Step::Import {
+            id: 7,
+            span: upper(),
+            step: ImportStep::Watch,
+        },
+    );
+    step(
+        &mut shard,
+        &Step::Import {
+            id: 7,
+            span: upper(),
+            step: ImportStep::Fence(AT.index),
+        },
+    );
+    let chunk = ImportStep::Chunk {
+        number: 0,
+        version: 1,
+        bytes: Bytes::new(),
+    };
+    step(
+        &mut shard,
+        &Step::Import {
+            id: 7,
+            span: upper(),
+            step: chunk,
+        },
+    );
     assert_eq!(snapshot(&shard), STORED_SNAPSHOT);
     let (manifest, bytes) = (Manifest::of(upper(), 1, &[]), Bytes::from("b"));
-    let image = Image { span: upper(), version: 1, is_on_disk: true, chunks: 2, bytes: 3, checksum: 4 };
+    let image = Image {
+        span: upper(),
+        version: 1,
+        is_on_disk: true,
+        chunks: 2,
+        bytes: 3,
+        checksum: 4,
+    };
     let steps: [(Step, &[u8]); 3] = [
         (
-            Step::TakeResponses { manifest: manifest.clone(), offset: 2, bytes: bytes.clone() },
+            Step::TakeResponses {
+                manifest: manifest.clone(),
+                offset: 2,
+                bytes: bytes.clone(),
+            },
             b"\x01\x06\x00\x01m\x00\x01\0\0\x02\x01b",
         ),
         (
-            Step::TakePage { start: "n".into(), next: Some("o".into()), manifest, offset: 2, bytes },
+            Step::TakePage {
+                start: "n".into(),
+                next: Some("o".into()),
+                manifest,
+                offset: 2,
+                bytes,
+            },
             b"\x01\x07\x01n\x01\x01o\x00\x01m\x00\x01\0\0\x02\x01b",
         ),
         (
-            Step::Import { id: 7, span: upper(), step: ImportStep::Load(image) },
+            Step::Import {
+                id: 7,
+                span: upper(),
+                step: ImportStep::Load(image),
+            },
             b"\x01\x08\x07\x00\x01m\x00\x03\x00\x01m\x00\x01\x01\x02\x03\x04",
         ),
     ];
-    steps.iter().for_each(|(step, bytes)| assert_eq!(step_bytes(step).unwrap(), *bytes));
+    steps
+        .iter()
+        .for_each(|(step, bytes)| assert_eq!(step_bytes(step).unwrap(), *bytes));
 }
 
 #[test]
 fn restore_stored_snapshot_keeps_import_and_responses() {
     let mut shard = empty();
     shard.restore(&mut &*STORED_SNAPSHOT).unwrap();
-    let Storage::Memory(memory) = &mut shard.storage else { panic!("the shard is in memory") };
-    let id = RequestId { client: 5, sequence: 6, acknowledged: 0, issued_ms: 8 };
-    assert_eq!(memory.responses.admit(id, AT.time), responses::Admission::Applied(Some("\0".into())));
+    let Storage::Memory(memory) = &mut shard.storage else {
+        panic!("the shard is in memory")
+    };
+    let id = RequestId {
+        client: 5,
+        sequence: 6,
+        acknowledged: 0,
+        issued_ms: 8,
+    };
+    assert_eq!(
+        memory.responses.admit(id, AT.time),
+        responses::Admission::Applied(Some("\0".into()))
+    );
     assert!(shard.metadata.is_fenced());
     assert_eq!(shard.state.0, [("m".into(), vec![1])].into());
 }
 
 fn once_command(keys: &[&str]) -> Bytes {
-    let append = Append(keys.iter().map(|key| (*key).into()).collect(), 1).into_bytes().unwrap();
-    once_bytes(RequestId { client: 5, sequence: 6, acknowledged: 2, issued_ms: 8 }, &append).unwrap()
+    let append = Append(keys.iter().map(|key| (*key).into()).collect(), 1)
+        .into_bytes()
+        .unwrap();
+    once_bytes(
+        RequestId {
+            client: 5,
+            sequence: 6,
+            acknowledged: 2,
+            issued_ms: 8,
+        },
+        &append,
+    )
+    .unwrap()
 }
 
 #[test]
@@ -204,8 +362,18 @@ fn contents_of_survivor_has_only_requested_keys() {
     let mut shard = sealed();
     append(&mut shard, &["b", "c"], 2);
     let keys_of = |range: KeyRange| {
-        let chunks = shard.contents(Source::Survivor, &Span::Range(range), 4).ok()?.snapshot?.run().unwrap();
-        Some(Rows::decode(chunks.concat().into()).unwrap().into_keys().collect::<Vec<_>>())
+        let chunks = shard
+            .contents(Source::Survivor, &Span::Range(range), 4)
+            .ok()?
+            .snapshot?
+            .run()
+            .unwrap();
+        Some(
+            Rows::decode(chunks.concat().into())
+                .unwrap()
+                .into_keys()
+                .collect::<Vec<_>>(),
+        )
     };
     assert_eq!(keys_of(KeyRange::new("b", "c")), Some(vec!["b".into()]));
     assert_eq!(keys_of(KeyRange::new("m", "x")), Some(vec!["m".into()]));
@@ -222,10 +390,16 @@ fn decode_damaged_bytes_never_panics() {
         once_command(&["a"]).to_vec(),
         snapshot(&sealed()),
         step_bytes(&chunks(&half, 9)[0]).unwrap().to_vec(),
-        command_bytes(&Append(vec!["a".into()], 300)).unwrap().to_vec(),
-        query_bytes(&Lookup::Last("m".into()), Some(&Span::Slot { index: 0, count: 1 }), true)
+        command_bytes(&Append(vec!["a".into()], 300))
             .unwrap()
             .to_vec(),
+        query_bytes(
+            &Lookup::Last("m".into()),
+            Some(&Span::Slot { index: 0, count: 1 }),
+            true,
+        )
+        .unwrap()
+        .to_vec(),
     ];
     let (mut prng, mut decoded) = (Prng(1), 0);
     for sample in samples.iter().cycle().take(2000) {
@@ -239,8 +413,10 @@ fn decode_damaged_bytes_never_panics() {
             .map(|shard_command| shard.apply(AT, shard_command))
             .iter()
             .count();
-        decoded +=
-            ShardQuery::decode(bytes.clone()).map(|shard_query| shard.query(shard_query)).iter().count();
+        decoded += ShardQuery::decode(bytes.clone())
+            .map(|shard_query| shard.query(shard_query))
+            .iter()
+            .count();
         decoded += Reply::<Rows>::decode(bytes).iter().count();
     }
     assert!((200..2000).contains(&decoded), "{decoded}");
@@ -254,9 +430,26 @@ fn may_block_while_holding_half_is_true() {
     assert_eq!((old.may_block(), new_group.may_block()), (true, false));
     let (version, bytes) = half_of(&old).unwrap();
     let manifest = Manifest::of(upper(), version, from_ref(&bytes));
-    step(&mut new_group, &Step::Take { manifest: manifest.clone(), offset: 0, bytes: Bytes::new() });
+    step(
+        &mut new_group,
+        &Step::Take {
+            manifest: manifest.clone(),
+            offset: 0,
+            bytes: Bytes::new(),
+        },
+    );
     assert!(new_group.may_block());
-    assert_eq!(step(&mut new_group, &Step::Take { manifest, offset: 0, bytes }), Progress::Done);
+    assert_eq!(
+        step(
+            &mut new_group,
+            &Step::Take {
+                manifest,
+                offset: 0,
+                bytes
+            }
+        ),
+        Progress::Done
+    );
     step(&mut old, &Step::Release(NEW_GROUP));
     assert_eq!((old.may_block(), new_group.may_block()), (false, false));
 }
@@ -270,5 +463,8 @@ fn timer_fires_only_for_served_keys() {
     assert_eq!(shard.apply(AT, from_log), Reply::Done(2));
     assert!(shard.next_timer().is_none());
     shard.state.0.insert("z".into(), vec![DUE]);
-    assert!(shard.next_timer().is_none(), "the shard would reject the command");
+    assert!(
+        shard.next_timer().is_none(),
+        "the shard would reject the command"
+    );
 }

@@ -17,7 +17,9 @@ const CHUNK_OVERHEAD_BYTES: usize = 2 * Map::CUT_BYTES_MAX + 256;
 
 /// Returns the maximum size in bytes of a chunk in a command of `command_bytes_max` bytes.
 pub(crate) fn chunk_capacity(command_bytes_max: usize) -> usize {
-    command_bytes_max.saturating_sub(CHUNK_OVERHEAD_BYTES).max(1)
+    command_bytes_max
+        .saturating_sub(CHUNK_OVERHEAD_BYTES)
+        .max(1)
 }
 
 /// An internal command of a shard. Add new variants at the end: logs store the variant indexes.
@@ -41,12 +43,26 @@ pub(crate) enum Step {
     /// A no-op that is rejected until the members have agreed on this version of the user's state machine.
     Require(u32),
     /// Delivers a chunk of the old group's responses to the new group. The sender completes this transfer before it sends any keys.
-    TakeResponses { manifest: Manifest, offset: u64, bytes: Bytes },
+    TakeResponses {
+        manifest: Manifest,
+        offset: u64,
+        bytes: Bytes,
+    },
     /// Delivers a chunk of the page with the keys from `start` up to `next` to a new group on disk. A page without keys has no bytes. The
     /// group starts to serve with the page that has no `next`.
-    TakePage { start: Key, next: Option<Key>, manifest: Manifest, offset: u64, bytes: Bytes },
+    TakePage {
+        start: Key,
+        next: Option<Key>,
+        manifest: Manifest,
+        offset: u64,
+        bytes: Bytes,
+    },
     /// A step of the import `id` into the partition with the keys `span`.
-    Import { id: u64, span: Span, step: ImportStep },
+    Import {
+        id: u64,
+        span: Span,
+        step: ImportStep,
+    },
     /// Keeps the new group on disk with this ID from ever opening, unless it is open. This step and the next need version 2 of the map.
     Decline(GroupId),
     /// Serves all keys of `span` again, because the group `to` has declined the sealed half.
@@ -79,8 +95,15 @@ pub(crate) struct Manifest {
 impl Manifest {
     pub(crate) fn of(span: Span, version: u32, chunks: &[Bytes]) -> Self {
         let len = chunks.iter().map(|chunk| chunk.len() as u64).sum();
-        let checksum = chunks.iter().fold(0, |checksum, chunk| crc32c::crc32c_append(checksum, chunk));
-        Self { span, version, len, checksum }
+        let checksum = chunks
+            .iter()
+            .fold(0, |checksum, chunk| crc32c::crc32c_append(checksum, chunk));
+        Self {
+            span,
+            version,
+            len,
+            checksum,
+        }
     }
 }
 
@@ -132,7 +155,11 @@ impl Incoming {
         let incoming = match slot {
             Some(incoming) if incoming.manifest == manifest => incoming,
             _ if offset > 0 => return Received::Part(0),
-            _ => slot.insert(Self { manifest, chunks: Vec::new(), len: 0 }),
+            _ => slot.insert(Self {
+                manifest,
+                chunks: Vec::new(),
+                len: 0,
+            }),
         };
         if offset == incoming.len {
             incoming.len += bytes.len() as u64;
@@ -147,6 +174,10 @@ impl Incoming {
     }
 
     fn is_intact(&self) -> bool {
-        Manifest::of(self.manifest.span.clone(), self.manifest.version, &self.chunks) == self.manifest
+        Manifest::of(
+            self.manifest.span.clone(),
+            self.manifest.version,
+            &self.chunks,
+        ) == self.manifest
     }
 }

@@ -54,8 +54,13 @@ impl Usage {
     /// Returns the cached size in bytes, unless it is stale.
     pub(super) fn cached_bytes(&self, now: Time) -> Option<u64> {
         let (totals, measurement) = *self.lock();
-        let Measurement { bytes, time, totals: before } = measurement?;
-        let has_changed_little = totals.command_bytes - before.command_bytes <= bytes / GROWTH_DIVISOR
+        let Measurement {
+            bytes,
+            time,
+            totals: before,
+        } = measurement?;
+        let has_changed_little = totals.command_bytes - before.command_bytes
+            <= bytes / GROWTH_DIVISOR
             && now < time + MEASUREMENT_AGE_MAX;
         let is_fresh = totals.replacements == before.replacements
             && (totals.commands == before.commands || has_changed_little);

@@ -75,12 +75,24 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> Actor<S> {
     ) -> Result<Self, BootError> {
         let process = boot.process.clone();
         let map = Arc::new(OnceLock::new());
-        let check_votes =
-            |storage| VoteChecker { storage, host: process.id(), history: history.clone(), map: map.clone() };
-        let host = fault_state.start_host(boot, group_config, check_votes).await?;
+        let check_votes = |storage| VoteChecker {
+            storage,
+            host: process.id(),
+            history: history.clone(),
+            map: map.clone(),
+        };
+        let host = fault_state
+            .start_host(boot, group_config, check_votes)
+            .await?;
         let partitions = open(&host).start()?;
         map.get_or_init(|| partitions.context().latest.clone());
-        Ok(Self { partitions, process, history, fault_state, host: host.erased() })
+        Ok(Self {
+            partitions,
+            process,
+            history,
+            fault_state,
+            host: host.erased(),
+        })
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
@@ -90,7 +102,10 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> Actor<S> {
     /// Scans all keys, and records the reads.
     pub(crate) async fn scan(&self) -> Result<Rows, Error> {
         let invoked = self.process.stamp();
-        let parts = self.partitions.scan(KeyRange::all(), |span: &Span| Lookup::Rows(span.bounds())).await?;
+        let parts = self
+            .partitions
+            .scan(KeyRange::all(), |span: &Span| Lookup::Rows(span.bounds()))
+            .await?;
         Ok(self.record_reads(invoked, parts))
     }
 
@@ -100,11 +115,14 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> Actor<S> {
         let count: usize = parts.iter().map(Rows::len).sum();
         let rows: Rows = parts.into_iter().flatten().collect();
         if count != rows.len() {
-            self.history().record_violation(ONCE, "a key is in two partitions".to_owned());
+            self.history()
+                .record_violation(ONCE, "a key is in two partitions".to_owned());
         }
         for key in all_keys() {
             let last_value = rows.get(&key).and_then(|values| values.last()).copied();
-            self.history().reads.push((key, Call::read(invoked, self.process.stamp(), last_value)));
+            self.history()
+                .reads
+                .push((key, Call::read(invoked, self.process.stamp(), last_value)));
         }
         rows
     }
@@ -112,7 +130,9 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> Actor<S> {
     /// Removes the log of `group` with its votes, as if the disk had lost it.
     pub(crate) async fn lose_log(&self, group: GroupId) {
         self.host.remove(group).await.unwrap();
-        self.history().votes_by_replica.remove(&(self.process.id(), group));
+        self.history()
+            .votes_by_replica
+            .remove(&(self.process.id(), group));
     }
 }
 
@@ -129,7 +149,10 @@ impl Actor {
         };
         let outcome = self.partitions.propose(Append(keys, value as u64)).await;
         self.history().writes[value].outcome = match &outcome {
-            Ok(position) => WriteOutcome::Acknowledged { at: self.process.stamp(), position: *position },
+            Ok(position) => WriteOutcome::Acknowledged {
+                at: self.process.stamp(),
+                position: *position,
+            },
             Err(error) if error.may_have_happened() => WriteOutcome::Unknown,
             Err(_) => WriteOutcome::Refused,
         };
@@ -138,19 +161,28 @@ impl Actor {
 
     pub(crate) async fn read(&self, key: Key) -> Result<Option<u64>, Error> {
         let invoked = self.process.stamp();
-        let last_value =
-            self.partitions.query(Lookup::Last(key.clone())).await?.get(&key).map(|last| last[0]);
-        self.history().reads.push((key, Call::read(invoked, self.process.stamp(), last_value)));
+        let last_value = self
+            .partitions
+            .query(Lookup::Last(key.clone()))
+            .await?
+            .get(&key)
+            .map(|last| last[0]);
+        self.history()
+            .reads
+            .push((key, Call::read(invoked, self.process.stamp(), last_value)));
         Ok(last_value)
     }
 
     /// Records this host's map, and the spans of the groups with a local replica.
     pub(crate) async fn audit(&self) {
-        let (context, map, mut spans) = (self.partitions.context(), self.partitions.map(), Vec::new());
+        let (context, map, mut spans) =
+            (self.partitions.context(), self.partitions.map(), Vec::new());
         self.history().record_map(map.clone());
         let groups: Vec<GroupId> = map.groups().map(|(group, _)| group).collect();
         for group in groups.into_iter().rev() {
-            if let Some(replica) = context.replica(group).filter(|replica| replica.known_leader().is_some())
+            if let Some(replica) = context
+                .replica(group)
+                .filter(|replica| replica.known_leader().is_some())
                 && let Ok(Some(span)) = replica.read(|shard| shard.span().cloned()).await
             {
                 spans.push((group, span));
@@ -162,7 +194,10 @@ impl Actor {
     /// Records a violation if a voter on this host has another log than its group expects, unless the nemesis removed the log.
     pub(crate) fn audit_logs(&self) {
         let (context, map) = (self.partitions.context(), self.partitions.map());
-        for (group, _) in map.groups().filter(|(_, placement)| placement.is_settled_on(context.id)) {
+        for (group, _) in map
+            .groups()
+            .filter(|(_, placement)| placement.is_settled_on(context.id))
+        {
             if context.presence(group).lacks_log.is_some()
                 && !self.history().wiped.contains(&context.id)
                 && self.fault_state.host_with_lost_log(group) != Some(context.id)
@@ -176,15 +211,30 @@ impl Actor {
     }
 
     fn record_planner_actions(&self) {
-        let Some(planner) = self.partitions.context().statistics.planner().clone() else { return };
-        let counts = [planner.transfers, planner.moves, planner.splits, planner.replacements];
-        self.history().planner_actions.iter_mut().zip(counts).for_each(|(has, count)| *has |= count > 0);
+        let Some(planner) = self.partitions.context().statistics.planner().clone() else {
+            return;
+        };
+        let counts = [
+            planner.transfers,
+            planner.moves,
+            planner.splits,
+            planner.replacements,
+        ];
+        self.history()
+            .planner_actions
+            .iter_mut()
+            .zip(counts)
+            .for_each(|(has, count)| *has |= count > 0);
     }
 
     async fn sleep_and_continue(&self, random: &mut Random, millis_max: u64) -> bool {
-        self.process.sleep(Duration::from_millis(random.between(1, millis_max))).await;
+        self.process
+            .sleep(Duration::from_millis(random.between(1, millis_max)))
+            .await;
         while self.fault_state.are_clients_paused() {
-            self.process.sleep(Duration::from_millis(random.between(1, millis_max))).await;
+            self.process
+                .sleep(Duration::from_millis(random.between(1, millis_max)))
+                .await;
         }
         !self.history().is_over
     }
@@ -213,8 +263,14 @@ impl Actor {
         while self.sleep_and_continue(&mut random, 8_000).await {
             let (map, key) = (partitions.map(), any_key(&mut random));
             let (host, kind) = (NodeId(random.between(1, hosts)), random.below(10));
-            let group = map.group_of(key.as_ref()).filter(|_| !random.one_in(6)).unwrap_or(GroupId::ZERO);
-            let from = map.placement(group).and_then(|placement| random.pick(placement.hosts())).copied();
+            let group = map
+                .group_of(key.as_ref())
+                .filter(|_| !random.one_in(6))
+                .unwrap_or(GroupId::ZERO);
+            let from = map
+                .placement(group)
+                .and_then(|placement| random.pick(placement.hosts()))
+                .copied();
             let change = async {
                 match (kind, from) {
                     (0..3, _) => partitions.split(key.clone()).await,
@@ -225,7 +281,9 @@ impl Actor {
                 }
             };
             let outcome = self.process.timeout(Duration::from_secs(1), change).await;
-            self.process.log(format_args!("change {kind} of {key}, {group}, {from:?}, {host}: {outcome:?}"));
+            self.process.log(format_args!(
+                "change {kind} of {key}, {group}, {from:?}, {host}: {outcome:?}"
+            ));
         }
     }
 }

@@ -26,7 +26,11 @@ struct Backup {
 async fn take(actor: Actor) -> Result<Backup, Error> {
     let (invoked, mut bytes) = (actor.process.stamp(), Vec::new());
     let summary = actor.partitions.backup(&mut bytes).await?;
-    Ok(Backup { invoked, bytes, summary })
+    Ok(Backup {
+        invoked,
+        bytes,
+        summary,
+    })
 }
 
 fn restore(world: &mut World, bytes: &[u8]) -> Result<Summary, Error> {
@@ -35,7 +39,14 @@ fn restore(world: &mut World, bytes: &[u8]) -> Result<Summary, Error> {
 }
 
 fn empty(engine: TestEngine, seed: u64, hosts: u64, slots: Option<u32>) -> World {
-    let mut world = World::new(engine, seed, ClusterSpec { slots, ..ClusterSpec::quiet(hosts) });
+    let mut world = World::new(
+        engine,
+        seed,
+        ClusterSpec {
+            slots,
+            ..ClusterSpec::quiet(hosts)
+        },
+    );
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     world
 }
@@ -56,14 +67,27 @@ fn source(engine: TestEngine) -> (Rows, Backup) {
 
 /// Checks that each key has a prefix of its final values, with every write that was acknowledged before the backup began. Also checks that
 /// each partition has all or nothing of a write.
-fn check_contents(backup: &Backup, restored: &Rows, history: &History, last: &Rows) -> Result<(), String> {
-    if let Some((key, values)) =
-        restored.iter().find(|(key, values)| !last.get(*key).is_some_and(|last| last.starts_with(values)))
+fn check_contents(
+    backup: &Backup,
+    restored: &Rows,
+    history: &History,
+    last: &Rows,
+) -> Result<(), String> {
+    if let Some((key, values)) = restored
+        .iter()
+        .find(|(key, values)| !last.get(*key).is_some_and(|last| last.starts_with(values)))
     {
-        return Err(format!("{key} has {values:?}, and became {:?}", last.get(key)));
+        return Err(format!(
+            "{key} has {values:?}, and became {:?}",
+            last.get(key)
+        ));
     }
     for (value, write) in (0..).zip(&history.writes) {
-        let has = |key: &Key| restored.get(key).is_some_and(|values| values.contains(&value));
+        let has = |key: &Key| {
+            restored
+                .get(key)
+                .is_some_and(|values| values.contains(&value))
+        };
         let is_required =
             matches!(write.outcome, WriteOutcome::Acknowledged { at, .. } if at < backup.invoked);
         let has_all_keys = |span: &Span| write.keys.iter().all(|key| span.contains(key.as_ref()));
@@ -77,14 +101,24 @@ fn check_contents(backup: &Backup, restored: &Rows, history: &History, last: &Ro
 
 fn check_backups_under_faults(engine: TestEngine, seed: u64) {
     let slots = (seed % 3 == 2).then_some(3);
-    let mut world =
-        World::new(engine, seed, ClusterSpec { slots, has_operators: true, ..ClusterSpec::busy(4) });
+    let mut world = World::new(
+        engine,
+        seed,
+        ClusterSpec {
+            slots,
+            has_operators: true,
+            ..ClusterSpec::busy(4)
+        },
+    );
     let (backups, mut host) = (Arc::<Mutex<Vec<Backup>>>::default(), 0);
     world.run_with_faults(15 * SECOND, |sim| {
         let backups = backups.clone();
         host = host % 4 + 1;
         sim.spawn(host, async move |actor, _| {
-            take(actor).await.map(|backup| backups.lock().unwrap().push(backup)).is_ok()
+            take(actor)
+                .await
+                .map(|backup| backups.lock().unwrap().push(backup))
+                .is_ok()
         });
     });
     assert_no_violation(format_args!("seed {seed}"), world.finish());
@@ -116,32 +150,57 @@ fn checker_backup_without_a_key_is_reported() {
     let (last, backup) = (rows(&mut world), world.on(1, take).unwrap());
     let (mut missed, mut doubled) = (last.clone(), last.clone());
     missed.pop_last();
-    doubled.values_mut().for_each(|values| values.push(values[0]));
-    let results =
-        [&last, &missed, &doubled].map(|it| check_contents(&backup, it, &world.history(), &last).is_ok());
+    doubled
+        .values_mut()
+        .for_each(|values| values.push(values[0]));
+    let results = [&last, &missed, &doubled]
+        .map(|it| check_contents(&backup, it, &world.history(), &last).is_ok());
     assert_eq!(results, [true, false, false]);
 }
 
 /// Returns the number of keys whose partition serves a value, without the router's retries.
 fn visible_keys(world: &mut World) -> usize {
     world.on(2, async |actor| {
-        let read = |key| actor.process.timeout(SECOND, actor.partitions.query(Lookup::Last(key)));
+        let read = |key| {
+            actor
+                .process
+                .timeout(SECOND, actor.partitions.query(Lookup::Last(key)))
+        };
         let reads = futures::future::join_all(all_keys().map(read)).await;
-        reads.into_iter().flatten().flatten().filter(|rows| !rows.is_empty()).count()
+        reads
+            .into_iter()
+            .flatten()
+            .flatten()
+            .filter(|rows| !rows.is_empty())
+            .count()
     })
 }
 
 /// Restores a backup whose file changes after its verification, so that the restore stops in the last partition.
 fn interrupt_restore(world: &mut World, backup: &Backup) {
-    let (summary, cut) = (backup.summary.clone(), backup.bytes[..backup.bytes.len() - 30].to_vec());
-    let result =
-        world.on(1, async move |actor| actor.partitions.admin().restore(&summary, Cursor::new(cut)).await);
-    assert!(matches!(result, Err(Error::Incomplete { .. })), "{result:?}");
+    let (summary, cut) = (
+        backup.summary.clone(),
+        backup.bytes[..backup.bytes.len() - 30].to_vec(),
+    );
+    let result = world.on(1, async move |actor| {
+        actor
+            .partitions
+            .admin()
+            .restore(&summary, Cursor::new(cut))
+            .await
+    });
+    assert!(
+        matches!(result, Err(Error::Incomplete { .. })),
+        "{result:?}"
+    );
 }
 
 fn is_restore_reported(world: &mut World) -> bool {
     let report = world.run_ok_on(1, async |actor| actor.partitions.admin().report().await);
-    report.problems().iter().any(|problem| problem.subject == "restore")
+    report
+        .problems()
+        .iter()
+        .any(|problem| problem.subject == "restore")
 }
 
 /// Interrupts a restore, restarts all hosts, and repeats the restore.
@@ -154,7 +213,11 @@ pub(super) fn interrupted_restore() -> Violations {
     world.sim.run_for(5 * SECOND);
     let visible = visible_keys(&mut world);
     if visible > 0 {
-        return [(RESTORED_WHOLE, format!("{visible} keys of an incomplete restore are visible"))].into();
+        return [(
+            RESTORED_WHOLE,
+            format!("{visible} keys of an incomplete restore are visible"),
+        )]
+        .into();
     }
     assert!(is_restore_reported(&mut world));
     restore(&mut world, &backup.bytes).unwrap();
@@ -174,8 +237,18 @@ fn restore_interrupted_while_it_splits_is_reported() {
     let mut world = empty(Raft, 2, 3, None);
     let bytes = Cursor::new(backup.bytes.clone());
     world.on(1, async move |actor| {
-        let second_split =
-            async { while actor.partitions.admin().current_map().await.unwrap().partitions().len() < 3 {} };
+        let second_split = async {
+            while actor
+                .partitions
+                .admin()
+                .current_map()
+                .await
+                .unwrap()
+                .partitions()
+                .len()
+                < 3
+            {}
+        };
         let restoring = actor.partitions.restore(bytes);
         futures::future::select(Box::pin(restoring), Box::pin(second_split)).await;
     });
@@ -193,8 +266,10 @@ fn restore_onto_ranges_with_same_boundaries_spreads_them() {
     }
     restore(&mut world, &backup.bytes).unwrap();
     let map = world.map(1);
-    let holds_partition =
-        |host| map.groups().any(|(group, it)| group != GroupId::ZERO && it.hosts().contains(&host));
+    let holds_partition = |host| {
+        map.groups()
+            .any(|(group, it)| group != GroupId::ZERO && it.hosts().contains(&host))
+    };
     assert!(map.hosts().all(holds_partition), "{map}");
     assert_eq!(rows(&mut world), expected);
 }
@@ -205,9 +280,16 @@ fn restore_cancelled_at_any_time_can_be_repeated() {
     let mut world = empty(Raft, 3, 3, None);
     // The timeouts grow slowly, so that attempts end in each step. Each attempt continues from the state that the previous attempt has left.
     let attempts = (1..400).position(|step| {
-        let (bytes, timeout) = (Cursor::new(backup.bytes.clone()), Duration::from_millis(7) * step);
-        let result = world
-            .on(1, async move |actor| actor.process.timeout(timeout, actor.partitions.restore(bytes)).await);
+        let (bytes, timeout) = (
+            Cursor::new(backup.bytes.clone()),
+            Duration::from_millis(7) * step,
+        );
+        let result = world.on(1, async move |actor| {
+            actor
+                .process
+                .timeout(timeout, actor.partitions.restore(bytes))
+                .await
+        });
         matches!(result, Some(Ok(_)))
     });
     assert!(attempts > Some(3), "{attempts:?}");
@@ -219,7 +301,9 @@ fn restore_aborted_leaves_empty_cluster_and_completed_keeps_later_writes() {
     let ((mut expected, backup), mut world) = (source(Raft), empty(Raft, 2, 3, None));
     let abort = |world: &mut World| {
         let summary = backup.summary.clone();
-        world.on(1, async move |actor| actor.partitions.admin().abort_restore(&summary).await)
+        world.on(1, async move |actor| {
+            actor.partitions.admin().abort_restore(&summary).await
+        })
     };
     interrupt_restore(&mut world, &backup);
     abort(&mut world).unwrap();
@@ -246,9 +330,15 @@ fn restore_onto_data_or_other_boundaries_changes_nothing() {
         (empty(Raft, 2, 3, Some(3)), "by_range"),
     ] {
         let before = (rows(&mut world), world.newest_map());
-        assert!(matches!(restore(&mut world, &backup.bytes[1..]), Err(Error::File(_))));
+        assert!(matches!(
+            restore(&mut world, &backup.bytes[1..]),
+            Err(Error::File(_))
+        ));
         let refused = restore(&mut world, &backup.bytes);
-        assert!(matches!(&refused, Err(Error::Failed { reason }) if reason.contains(cause)), "{refused:?}");
+        assert!(
+            matches!(&refused, Err(Error::Failed { reason }) if reason.contains(cause)),
+            "{refused:?}"
+        );
         assert_eq!((rows(&mut world), world.newest_map()), before);
     }
 }

@@ -31,7 +31,11 @@ on_both_engines! {
 }
 
 fn slots(hosts: u64, count: u32, planner: fn(PlannerConfig) -> PlannerConfig) -> ClusterSpec {
-    ClusterSpec { slots: Some(count), planner, ..ClusterSpec::quiet(hosts) }
+    ClusterSpec {
+        slots: Some(count),
+        planner,
+        ..ClusterSpec::quiet(hosts)
+    }
 }
 
 fn fast(config: PlannerConfig) -> PlannerConfig {
@@ -48,7 +52,10 @@ fn leader_counts(report: &Report) -> Vec<usize> {
 }
 
 fn planner_of(report: &Report) -> &PlannerReport {
-    report.planner.as_ref().unwrap_or_else(|| panic!("no planner runs:\n{report}"))
+    report
+        .planner
+        .as_ref()
+        .unwrap_or_else(|| panic!("no planner runs:\n{report}"))
 }
 
 impl World {
@@ -62,24 +69,30 @@ impl World {
         for _ in 0..120 {
             self.sim.run_for(SECOND);
             let report = self.report(host);
-            let is_quiet =
-                report.planner.as_ref().is_some_and(|it| it.actions.is_empty() && it.waits.is_empty())
-                    && report.groups().all(|group| group.health == GroupHealth::Healthy)
-                    && self.newest_map().is_settled();
+            let is_quiet = report
+                .planner
+                .as_ref()
+                .is_some_and(|it| it.actions.is_empty() && it.waits.is_empty())
+                && report
+                    .groups()
+                    .all(|group| group.health == GroupHealth::Healthy)
+                && self.newest_map().is_settled();
             quiet_seconds = if is_quiet { quiet_seconds + 1 } else { 0 };
             if quiet_seconds == 6 {
                 return report;
             }
         }
         let report = self.report(host);
-        self.history().record_violation(BALANCED, report.to_string());
+        self.history()
+            .record_violation(BALANCED, report.to_string());
         report
     }
 
     /// Finishes the run, and records a violation with the report unless `is_balanced`.
     fn finish_balanced(&mut self, is_balanced: bool, report: &Report) -> Violations {
         if !is_balanced {
-            self.history().record_violation(BALANCED, report.to_string());
+            self.history()
+                .record_violation(BALANCED, report.to_string());
         }
         self.finish()
     }
@@ -108,7 +121,11 @@ pub(super) fn rolling_restart(engine: TestEngine) -> Violations {
 }
 
 fn balancing_disabled(engine: TestEngine) -> Violations {
-    let mut world = World::filled(engine, 31, slots(3, 6, |config| fast(config).balance_leaders(false)));
+    let mut world = World::filled(
+        engine,
+        31,
+        slots(3, 6, |config| fast(config).balance_leaders(false)),
+    );
     world.restart_each(&[3]);
     let report = world.until_planner_stops(3);
     assert_eq!(leader_counts(&report)[2], 0, "{report}");
@@ -117,7 +134,14 @@ fn balancing_disabled(engine: TestEngine) -> Violations {
 
 fn preferred_zone(engine: TestEngine) -> Violations {
     let group_config = |host, config| in_pairs(host, config).preferred_zone(Some("0".to_owned()));
-    let mut world = World::filled(engine, 32, ClusterSpec { group_config, ..slots(3, 6, fast) });
+    let mut world = World::filled(
+        engine,
+        32,
+        ClusterSpec {
+            group_config,
+            ..slots(3, 6, fast)
+        },
+    );
     world.sim.run_for(10 * SECOND);
     world.restart_each(&[2]);
     world.write_all(1);
@@ -129,10 +153,13 @@ fn manual_transfer(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 33, ClusterSpec::quiet(4));
     world.sim.run_for(3 * SECOND);
     let transfer = |world: &mut World, group: GroupId, to: u64| {
-        world.on(4, async move |actor| actor.partitions.transfer_leader(group, to).await)
+        world.on(4, async move |actor| {
+            actor.partitions.transfer_leader(group, to).await
+        })
     };
-    for (group, to) in
-        [GroupId::ZERO, Map::FIRST_GROUP].into_iter().flat_map(|it| [1, 2, 2, 3].map(|to| (it, to)))
+    for (group, to) in [GroupId::ZERO, Map::FIRST_GROUP]
+        .into_iter()
+        .flat_map(|it| [1, 2, 2, 3].map(|to| (it, to)))
     {
         assert_eq!(transfer(&mut world, group, to), Ok(()));
         world.sim.run_for(SECOND / 10);
@@ -144,41 +171,89 @@ fn manual_transfer(engine: TestEngine) -> Violations {
         (GroupId::ZERO, 4, "voter"),
     ] {
         let outcome = transfer(&mut world, group, to);
-        assert!(matches!(&outcome, Err(Error::Refused { reason }) if reason.contains(words)), "{outcome:?}");
+        assert!(
+            matches!(&outcome, Err(Error::Refused { reason }) if reason.contains(words)),
+            "{outcome:?}"
+        );
     }
     world.sim.crash(1);
-    assert_eq!(transfer(&mut world, Map::FIRST_GROUP, 1), Err(Error::unavailable("host 1 does not respond")));
+    assert_eq!(
+        transfer(&mut world, Map::FIRST_GROUP, 1),
+        Err(Error::unavailable("host 1 does not respond"))
+    );
     world.finish()
 }
 
 /// The first moves take several rounds, because the new host's replicas receive no frames at first.
 pub(super) fn new_host(engine: TestEngine) -> Violations {
-    let spec = slots(4, 8, |config| fast(config).balance_replicas(true).moves_max(2));
-    let mut world = World::new(engine, 34, ClusterSpec { first_hosts: 3, ..spec });
+    let spec = slots(4, 8, |config| {
+        fast(config).balance_replicas(true).moves_max(2)
+    });
+    let mut world = World::new(
+        engine,
+        34,
+        ClusterSpec {
+            first_hosts: 3,
+            ..spec
+        },
+    );
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     for partition in world.map(1).partitions() {
         let until = world.sim.now() + 5 * SECOND;
-        world.fault_state.replica_faults.set(NodeId(4), partition.group, ReplicaFault::Deaf, until);
+        world
+            .fault_state
+            .replica_faults
+            .set(NodeId(4), partition.group, ReplicaFault::Deaf, until);
     }
     world.run_ok_on(1, async |actor| actor.partitions.add_host(4, "").await);
     world.sim.run_for(4 * SECOND);
-    let (report, moves) =
-        (world.report(2), world.newest_map().groups().filter(|(_, it)| !it.is_settled()).count());
+    let (report, moves) = (
+        world.report(2),
+        world
+            .newest_map()
+            .groups()
+            .filter(|(_, it)| !it.is_settled())
+            .count(),
+    );
     if moves != 2 || !planner_of(&report).waits.concat().contains("moves_max") {
-        world.history().record_violation(MOVES_LIMITED, report.to_string());
+        world
+            .history()
+            .record_violation(MOVES_LIMITED, report.to_string());
     }
     let report = world.until_planner_stops(4);
     let leaders = leader_counts(&report);
-    world.finish_balanced(report.hosts.iter().all(|host| host.replicas == 6) && leaders[3] > 0, &report)
+    world.finish_balanced(
+        report.hosts.iter().all(|host| host.replicas == 6) && leaders[3] > 0,
+        &report,
+    )
 }
 
 /// Afterwards one key grows beyond the limit. Its range cannot split, and the report says so.
 fn growing_range(engine: TestEngine) -> Violations {
-    let planner = |config| fast(config).split_ranges(true).range_bytes_max(5 * VALUE_BYTES);
-    let mut world = World::filled(engine, 35, ClusterSpec { planner, ..ClusterSpec::quiet(3) });
+    let planner = |config| {
+        fast(config)
+            .split_ranges(true)
+            .range_bytes_max(5 * VALUE_BYTES)
+    };
+    let mut world = World::filled(
+        engine,
+        35,
+        ClusterSpec {
+            planner,
+            ..ClusterSpec::quiet(3)
+        },
+    );
     let report = world.until_planner_stops(1);
-    let sizes: Vec<_> = report.partitions.iter().map(|partition| partition.bytes).collect();
-    assert_eq!((sizes, planner_of(&report).splits), (vec![Some(4 * VALUE_BYTES); 4], 3), "{report}");
+    let sizes: Vec<_> = report
+        .partitions
+        .iter()
+        .map(|partition| partition.bytes)
+        .collect();
+    assert_eq!(
+        (sizes, planner_of(&report).splits),
+        (vec![Some(4 * VALUE_BYTES); 4], 3),
+        "{report}"
+    );
     for _ in 0..8 {
         world.run_ok_on(1, async |actor| actor.write(vec!["a".into()]).await);
     }
@@ -186,7 +261,10 @@ fn growing_range(engine: TestEngine) -> Violations {
     let report = world.report(2);
     assert_eq!(report.partitions[0].span.to_string(), r#""".."b""#);
     assert!(
-        planner_of(&report).last_error.as_ref().is_some_and(|it| it.contains("no split key")),
+        planner_of(&report)
+            .last_error
+            .as_ref()
+            .is_some_and(|it| it.contains("no split key")),
         "{report}"
     );
     world.finish()
@@ -195,22 +273,42 @@ fn growing_range(engine: TestEngine) -> Violations {
 /// Returns true if each group has its voters in 3 zones.
 fn is_spread(report: &Report) -> bool {
     report.groups().all(|group| {
-        let zones = group.replicas.iter().filter_map(|replica| report.host(replica.host)?.zone.as_ref());
+        let zones = group
+            .replicas
+            .iter()
+            .filter_map(|replica| report.host(replica.host)?.zone.as_ref());
         zones.collect::<BTreeSet<_>>().len() == 3
     })
 }
 
 fn zones(engine: TestEngine) -> Violations {
     let spec = slots(6, 4, |config| fast(config).balance_replicas(true));
-    let mut world = World::new(engine, 36, ClusterSpec { group_config: in_pairs, ..spec });
+    let mut world = World::new(
+        engine,
+        36,
+        ClusterSpec {
+            group_config: in_pairs,
+            ..spec
+        },
+    );
     world.run_ok_on(6, async |actor| actor.partitions.ready().await);
     let report = world.until_planner_stops(6);
-    world.finish_balanced(is_spread(&report) && report.hosts.iter().all(|host| host.replicas == 2), &report)
+    world.finish_balanced(
+        is_spread(&report) && report.hosts.iter().all(|host| host.replicas == 2),
+        &report,
+    )
 }
 
 /// The planner moves no replica. Afterwards the first zone fails, and another host restarts.
 fn initial_zones(engine: TestEngine) -> Violations {
-    let mut world = World::new(engine, 44, ClusterSpec { zones: "aabbcc", ..slots(6, 2, fast) });
+    let mut world = World::new(
+        engine,
+        44,
+        ClusterSpec {
+            zones: "aabbcc",
+            ..slots(6, 2, fast)
+        },
+    );
     world.run_ok_on(6, async |actor| actor.partitions.settled().await);
     let report = world.until_planner_stops(6);
     [1, 2].into_iter().for_each(|host| world.sim.crash(host));
@@ -233,7 +331,11 @@ fn plan_by_size(engine: TestEngine) -> Violations {
         assert_eq!(partitions.plan().await?.moves(), []);
         partitions.report().await
     });
-    let mut loads: Vec<_> = report.hosts.iter().map(|host| host.bytes / VALUE_BYTES).collect();
+    let mut loads: Vec<_> = report
+        .hosts
+        .iter()
+        .map(|host| host.bytes / VALUE_BYTES)
+        .collect();
     loads.sort_unstable();
     world.finish_balanced(loads == [3, 15, 15, 15], &report)
 }
@@ -249,13 +351,31 @@ fn dead_host(engine: TestEngine) -> Violations {
     world.sim.crash(dead);
     world.sim.run_for(6 * SECOND);
     let report = world.report(4);
-    assert!(planner_of(&report).waits.concat().contains("is replaced in"), "{report}");
-    let has_vote = |map: &Map| map.placement(GroupId::ZERO).is_some_and(|it| it.is_settled_on(NodeId(4)));
-    assert!(world.sim.run_until(30 * SECOND, |sim| has_vote(&sim.app(4).unwrap().partitions.map())));
-    world.run_ok_on(4, async |actor| actor.partitions.transfer_leader(GroupId::ZERO, 4).await);
+    assert!(
+        planner_of(&report)
+            .waits
+            .concat()
+            .contains("is replaced in"),
+        "{report}"
+    );
+    let has_vote = |map: &Map| {
+        map.placement(GroupId::ZERO)
+            .is_some_and(|it| it.is_settled_on(NodeId(4)))
+    };
+    assert!(world.sim.run_until(30 * SECOND, |sim| has_vote(
+        &sim.app(4).unwrap().partitions.map()
+    )));
+    world.run_ok_on(4, async |actor| {
+        actor.partitions.transfer_leader(GroupId::ZERO, 4).await
+    });
     let report = world.until_planner_stops(4);
-    assert!(planner_of(&report).host == NodeId(4) && planner_of(&report).moves > 0, "{report}");
-    world.run_ok_on(4, async move |actor| actor.partitions.remove_host(dead).await);
+    assert!(
+        planner_of(&report).host == NodeId(4) && planner_of(&report).moves > 0,
+        "{report}"
+    );
+    world.run_ok_on(4, async move |actor| {
+        actor.partitions.remove_host(dead).await
+    });
     world.write_all(4);
     world.sim.start(dead);
     world.history().is_over = true;
@@ -270,7 +390,13 @@ fn two_dead_hosts(engine: TestEngine) -> Violations {
     [3, 5].into_iter().for_each(|host| world.sim.crash(host));
     world.sim.run_for(15 * SECOND);
     let report = world.report(4);
-    assert!(planner_of(&report).waits.concat().contains("2 hosts are unreachable"), "{report}");
+    assert!(
+        planner_of(&report)
+            .waits
+            .concat()
+            .contains("2 hosts are unreachable"),
+        "{report}"
+    );
     assert!(report.hosts.iter().all(|host| !host.is_draining));
     world.sim.start(5);
     world.sim.run_for(5 * SECOND);
@@ -282,18 +408,37 @@ fn two_dead_hosts(engine: TestEngine) -> Violations {
 /// Returns whether the planner has completed a transfer, a move, a split and a replacement.
 fn run_random_faults(engine: TestEngine, seed: u64) -> [bool; 4] {
     let planner = |config: PlannerConfig| {
-        let config = config.interval(Duration::from_millis(700)).replace_after(Some(SECOND)).moves_max(2);
-        config.balance_replicas(true).split_ranges(true).range_bytes_max(32 * VALUE_BYTES)
+        let config = config
+            .interval(Duration::from_millis(700))
+            .replace_after(Some(SECOND))
+            .moves_max(2);
+        config
+            .balance_replicas(true)
+            .split_ranges(true)
+            .range_bytes_max(32 * VALUE_BYTES)
     };
-    let spec =
-        ClusterSpec { planner, group_config: in_pairs, has_operators: seed % 2 == 1, ..ClusterSpec::busy(5) };
+    let spec = ClusterSpec {
+        planner,
+        group_config: in_pairs,
+        has_operators: seed % 2 == 1,
+        ..ClusterSpec::busy(5)
+    };
     let mut world = World::filled(engine, seed, spec);
     world.run_with_faults(15 * SECOND, |_| ());
     assert_no_violation(format_args!("seed {seed}"), world.finish());
     let report = world.until_planner_stops(1);
-    let is_empty = report.hosts.iter().all(|host| !host.is_draining || host.replicas == 0);
-    let is_small = report.partitions.iter().all(|partition| partition.bytes <= Some(32 * VALUE_BYTES));
-    assert_no_violation(format_args!("seed {seed}"), world.finish_balanced(is_empty && is_small, &report));
+    let is_empty = report
+        .hosts
+        .iter()
+        .all(|host| !host.is_draining || host.replicas == 0);
+    let is_small = report
+        .partitions
+        .iter()
+        .all(|partition| partition.bytes <= Some(32 * VALUE_BYTES));
+    assert_no_violation(
+        format_args!("seed {seed}"),
+        world.finish_balanced(is_empty && is_small, &report),
+    );
     world.history().planner_actions
 }
 
@@ -302,7 +447,9 @@ fn check_random_faults(engine: TestEngine, seeds: Range<u64>) {
     let mut occurred = [false; 4];
     for seed in seeds.start..seeds.end + 6 {
         let actions = run_random_faults(engine, seed);
-        println!("seed {seed} keeps all properties; transfers, moves, splits, replacements: {actions:?}");
+        println!(
+            "seed {seed} keeps all properties; transfers, moves, splits, replacements: {actions:?}"
+        );
         occurred = std::array::from_fn(|kind| occurred[kind] || actions[kind]);
         if seed + 1 >= seeds.end && occurred == [true; 4] {
             return;

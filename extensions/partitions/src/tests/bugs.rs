@@ -83,9 +83,15 @@ fn seeded_bugs_violate_their_properties() {
 
 #[test]
 fn bug_list_covers_all_properties_and_mutations() {
-    assert_eq!(BUGS.iter().map(|bug| bug.1).collect::<BTreeSet<_>>(), properties::ALL.into());
+    assert_eq!(
+        BUGS.iter().map(|bug| bug.1).collect::<BTreeSet<_>>(),
+        properties::ALL.into()
+    );
     let mut in_code = BTreeSet::new();
-    collect_bug_names(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"), &mut in_code);
+    collect_bug_names(
+        &Path::new(env!("CARGO_MANIFEST_DIR")).join("src"),
+        &mut in_code,
+    );
     let listed = BUGS
         .iter()
         .map(|bug| &bug.0)
@@ -96,12 +102,18 @@ fn bug_list_covers_all_properties_and_mutations() {
 }
 
 fn collect_bug_names(directory: &Path, names: &mut BTreeSet<String>) {
-    for path in fs::read_dir(directory).unwrap().map(|file| file.unwrap().path()) {
+    for path in fs::read_dir(directory)
+        .unwrap()
+        .map(|file| file.unwrap().path())
+    {
         if path.is_dir() {
             collect_bug_names(&path, names);
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).unwrap();
-            let found = text.split("mutated(\"").skip(1).filter_map(|rest| rest.split_once('"'));
+            let found = text
+                .split("mutated(\"")
+                .skip(1)
+                .filter_map(|rest| rest.split_once('"'));
             names.extend(found.map(|(name, _)| name.to_owned()));
         }
     }

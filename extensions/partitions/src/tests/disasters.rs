@@ -23,7 +23,9 @@ impl World {
     pub(super) fn move_partition(&mut self, key: &str, moves: &[(u64, u64)]) {
         let group = self.group_of(key);
         for &(from, to) in moves {
-            self.run_ok_on(to, async move |actor| actor.partitions.move_replica(group, from, to).await);
+            self.run_ok_on(to, async move |actor| {
+                actor.partitions.move_replica(group, from, to).await
+            });
         }
     }
 
@@ -39,7 +41,9 @@ impl World {
     pub(super) fn wipe(&mut self, host: u64) {
         self.sim.crash(host);
         assert!(self.sim.inject_disk_fault(host, DiskFault::Wiped));
-        self.history().votes_by_replica.retain(|(other, _), _| other.0 != host);
+        self.history()
+            .votes_by_replica
+            .retain(|(other, _), _| other.0 != host);
         self.history().wiped.insert(NodeId(host));
     }
 
@@ -52,13 +56,22 @@ impl World {
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
         self.run_ok_on(host, async |actor| actor.partitions.ready().await);
-        self.run_ok_on(1, async |actor| actor.partitions.transfer_leader(0, 1).await);
+        self.run_ok_on(1, async |actor| {
+            actor.partitions.transfer_leader(0, 1).await
+        });
         self.sim.run_for(2 * SECOND);
-        self.fault_state.replica_faults.set(NodeId(host), GroupId::ZERO, ReplicaFault::Deaf, Duration::MAX);
+        self.fault_state.replica_faults.set(
+            NodeId(host),
+            GroupId::ZERO,
+            ReplicaFault::Deaf,
+            Duration::MAX,
+        );
         let task = self.sim.spawn(1, |actor, _| change(actor));
         for _ in 0..1000 {
             let (is_over, map) = (task.is_over(), self.newest_map());
-            self.on(host, async |actor| actor.partitions.context().latest.offer(map));
+            self.on(host, async |actor| {
+                actor.partitions.context().latest.offer(map)
+            });
             self.sim.run_for(SECOND / 20);
             if is_over {
                 break;
@@ -68,12 +81,19 @@ impl World {
     }
 
     pub(super) fn end_stale_map_log(&self, host: u64) {
-        self.fault_state.replica_faults.set(NodeId(host), GroupId::ZERO, ReplicaFault::Deaf, Duration::ZERO);
+        self.fault_state.replica_faults.set(
+            NodeId(host),
+            GroupId::ZERO,
+            ReplicaFault::Deaf,
+            Duration::ZERO,
+        );
     }
 
     pub(super) fn plan_recovery(&mut self, host: u64, lost: &[u64]) -> Result<RecoveryPlan, Error> {
         let lost = lost.to_vec();
-        self.on(host, async |actor| actor.partitions.plan_recovery(lost).await)
+        self.on(host, async |actor| {
+            actor.partitions.plan_recovery(lost).await
+        })
     }
 
     /// Plans and runs a recovery that must succeed. The history tolerates no lost write.
@@ -81,28 +101,46 @@ impl World {
         let plan = self.plan_recovery(host, lost);
         let plan = plan.unwrap_or_else(|error| self.sim.fail(format!("{error}\n{}", self.state())));
         let accepted = plan.clone();
-        self.run_ok_on(host, async move |actor| actor.partitions.unsafe_recover(&accepted).await);
+        self.run_ok_on(host, async move |actor| {
+            actor.partitions.unsafe_recover(&accepted).await
+        });
         plan
     }
 
     /// Makes the history tolerate the loss of earlier writes to the partitions of `plan`.
     pub(super) fn accept_losses(&mut self, host: u64, plan: &RecoveryPlan) {
         let stamp = self.on(host, async |actor| actor.process.stamp());
-        let is_rebuilt = |key: &Key| plan.partitions.iter().any(|it| it.span.contains(key.as_ref()));
+        let is_rebuilt = |key: &Key| {
+            plan.partitions
+                .iter()
+                .any(|it| it.span.contains(key.as_ref()))
+        };
         self.history().reads.retain(|(key, _)| !is_rebuilt(key));
-        self.history().losses.extend(plan.partitions.iter().map(|partition| (partition.span.clone(), stamp)));
+        self.history().losses.extend(
+            plan.partitions
+                .iter()
+                .map(|partition| (partition.span.clone(), stamp)),
+        );
     }
 
     /// Returns the rows that the replicas of the running hosts have applied.
     fn surviving_rows(&mut self) -> Vec<Rows> {
         let read = async |actor: Actor| {
-            let replicas: Vec<_> = actor.partitions.context().replicas_mut().values().cloned().collect();
+            let replicas: Vec<_> = actor
+                .partitions
+                .context()
+                .replicas_mut()
+                .values()
+                .cloned()
+                .collect();
             let mut rows = Vec::new();
             for replica in replicas {
                 rows.extend(
                     replica
                         .typed::<Table>()
-                        .read_at(ReadLevel::AtLeast(Index::ZERO), |shard| shard.state().0.clone())
+                        .read_at(ReadLevel::AtLeast(Index::ZERO), |shard| {
+                            shard.state().0.clone()
+                        })
                         .await,
                 );
             }
@@ -118,7 +156,8 @@ impl World {
 
     /// Checks that the cluster has each of the `surviving` rows, unless a plan has given up its key.
     fn check_survival(&mut self, host: u64, surviving: Vec<Rows>, plans: &[RecoveryPlan]) {
-        let scan = (0..ATTEMPTS_MAX).find_map(|_| self.on(host, async |actor| actor.scan().await).ok());
+        let scan =
+            (0..ATTEMPTS_MAX).find_map(|_| self.on(host, async |actor| actor.scan().await).ok());
         let Some(rows) = scan else {
             let state = self.state();
             return self
@@ -127,9 +166,13 @@ impl World {
         };
         let partitions = || plans.iter().flat_map(|plan| &plan.partitions);
         for (key, values) in surviving.into_iter().flatten() {
-            let is_given_up = partitions().any(|it| it.source.is_none() && it.span.contains(key.as_ref()));
+            let is_given_up =
+                partitions().any(|it| it.source.is_none() && it.span.contains(key.as_ref()));
             if !is_given_up && !rows.get(&key).is_some_and(|now| now.starts_with(&values)) {
-                let details = format!("{key} had {values:?}, and has {:?} after {plans:?}", rows.get(&key));
+                let details = format!(
+                    "{key} had {values:?}, and has {:?} after {plans:?}",
+                    rows.get(&key)
+                );
                 self.history().record_violation(SURVIVES, details);
             }
         }
@@ -146,7 +189,11 @@ impl World {
         let (surviving, mut plans, mut errors) = (self.surviving_rows(), Vec::new(), Vec::new());
         while errors.len() < ATTEMPTS_MAX {
             let map = self.newest_map();
-            let lost: Vec<u64> = lost.iter().copied().filter(|host| map.has_host(NodeId(*host))).collect();
+            let lost: Vec<u64> = lost
+                .iter()
+                .copied()
+                .filter(|host| map.has_host(NodeId(*host)))
+                .collect();
             let plan = match self.plan_recovery(host, &lost) {
                 Ok(plan) if plan.is_empty() => {
                     plans.iter().for_each(|plan| self.accept_losses(host, plan));
@@ -162,9 +209,15 @@ impl World {
             };
             self.sim.log(&plan);
             plans.push(plan.clone());
-            let task =
-                self.sim.spawn(host, async move |actor, _| actor.partitions.unsafe_recover(&plan).await);
-            if !self.sim.run_until(interrupt_after.take().unwrap_or(60 * SECOND), |_| task.is_over()) {
+            let task = self.sim.spawn(host, async move |actor, _| {
+                actor.partitions.unsafe_recover(&plan).await
+            });
+            if !self
+                .sim
+                .run_until(interrupt_after.take().unwrap_or(60 * SECOND), |_| {
+                    task.is_over()
+                })
+            {
                 self.sim.crash(host);
                 self.sim.start(host);
             }
@@ -200,7 +253,12 @@ pub(super) fn random_disaster(engine: TestEngine, seed: u64) -> (World, BTreeSet
     // The survivors' maps fall behind the groups.
     let loss_at = world.sim.now() + Duration::from_millis(random.between(100, 4000));
     for host in survivors.iter().filter(|_| seed % 2 == 1) {
-        world.fault_state.replica_faults.set(NodeId(*host), GroupId::ZERO, ReplicaFault::Deaf, loss_at);
+        world.fault_state.replica_faults.set(
+            NodeId(*host),
+            GroupId::ZERO,
+            ReplicaFault::Deaf,
+            loss_at,
+        );
     }
     world.sim.run_for(loss_at.saturating_sub(world.sim.now()));
     victims.iter().for_each(|host| world.sim.crash(*host));
@@ -213,19 +271,52 @@ pub(super) fn random_disaster(engine: TestEngine, seed: u64) -> (World, BTreeSet
             (false, false) => {}
         }
     }
-    hosts.iter().filter(|host| !lost.contains(host)).for_each(|host| world.sim.start(*host));
+    hosts
+        .iter()
+        .filter(|host| !lost.contains(host))
+        .for_each(|host| world.sim.start(*host));
     world.sim.run_for(2 * SECOND);
-    let interrupt_after = random.one_in(2).then(|| Duration::from_millis(random.between(2000, 4500)));
+    let interrupt_after = random
+        .one_in(2)
+        .then(|| Duration::from_millis(random.between(2000, 4500)));
     let plans = world.recover_with_losses(survivors[0], &lost, interrupt_after);
     lost.iter().for_each(|host| world.sim.start(*host));
     world.sim.run_for(4 * SECOND);
-    let sources = || plans.iter().flat_map(|plan| &plan.partitions).map(|partition| partition.source);
+    let sources = || {
+        plans
+            .iter()
+            .flat_map(|plan| &plan.partitions)
+            .map(|partition| partition.source)
+    };
     let outcomes = [
-        (Outcome::MapRebuilt, plans.iter().any(|plan| plan.map.is_some())),
-        (Outcome::PartitionRebuilt, sources().any(|source| source.is_some())),
-        (Outcome::PartitionGivenUp, sources().any(|source| source.is_none())),
-        (Outcome::UncommittedTail, sources().flatten().any(|source| source.committed < source.last)),
-        (Outcome::Resumed, plans.iter().any(|plan| plan.is_unfinished)),
+        (
+            Outcome::MapRebuilt,
+            plans.iter().any(|plan| plan.map.is_some()),
+        ),
+        (
+            Outcome::PartitionRebuilt,
+            sources().any(|source| source.is_some()),
+        ),
+        (
+            Outcome::PartitionGivenUp,
+            sources().any(|source| source.is_none()),
+        ),
+        (
+            Outcome::UncommittedTail,
+            sources()
+                .flatten()
+                .any(|source| source.committed < source.last),
+        ),
+        (
+            Outcome::Resumed,
+            plans.iter().any(|plan| plan.is_unfinished),
+        ),
     ];
-    (world, outcomes.into_iter().filter_map(|(outcome, has)| has.then_some(outcome)).collect())
+    (
+        world,
+        outcomes
+            .into_iter()
+            .filter_map(|(outcome, has)| has.then_some(outcome))
+            .collect(),
+    )
 }

@@ -53,9 +53,16 @@ fn run_nemesis(engine: TestEngine, seed: u64, seconds: u32) -> (World, FaultKind
     let mut world = World::new(
         engine,
         seed,
-        ClusterSpec { first_hosts: 4, slots, has_operators: true, ..ClusterSpec::busy(5) },
+        ClusterSpec {
+            first_hosts: 4,
+            slots,
+            has_operators: true,
+            ..ClusterSpec::busy(5)
+        },
     );
-    world.sim.spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
+    world
+        .sim
+        .spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
     let occurred = world.run_with_faults(seconds * SECOND, |_| ());
     (world, occurred)
 }
@@ -67,12 +74,18 @@ fn check_random_faults(engine: TestEngine, seeds: Range<u64>) {
         assert_no_violation(format_args!("seed {seed}"), world.finish());
         let map = world.map(1);
         acknowledged += world.history().acknowledged();
-        splits +=
-            map.partitions().iter().skip(1).filter(|partition| partition.span.range().is_some()).count();
+        splits += map
+            .partitions()
+            .iter()
+            .skip(1)
+            .filter(|partition| partition.span.range().is_some())
+            .count();
         moves += world.history().moved_groups();
         occurred
     });
-    println!("{acknowledged} writes were acknowledged, {splits} ranges split, {moves} groups moved");
+    println!(
+        "{acknowledged} writes were acknowledged, {splits} ranges split, {moves} groups moved"
+    );
     assert!(
         seeds.count() == 1 || (acknowledged > 50 && splits > 0 && moves > 0),
         "too few writes, splits or moves have occurred"
@@ -100,5 +113,8 @@ fn many_seeds_keep_properties() {
 
 #[test]
 fn simulation_same_seed_gives_same_digest() {
-    assert_eq!(run_nemesis(Raft, 1, 5).0.sim.digest(), run_nemesis(Raft, 1, 5).0.sim.digest());
+    assert_eq!(
+        run_nemesis(Raft, 1, 5).0.sim.digest(),
+        run_nemesis(Raft, 1, 5).0.sim.digest()
+    );
 }

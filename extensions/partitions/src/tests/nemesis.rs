@@ -13,8 +13,8 @@ use node::{Host, HostConfig, NodeConfig};
 use storage_file::SharedFileLog;
 use testkit::Random;
 use testkit::hosts::{
-    Boot, BootError, Fault, Faulty, Health, ReplicaFault, ReplicaFaults, Scenario, Simulation, SlowStorage,
-    Task,
+    Boot, BootError, Fault, Faulty, Health, ReplicaFault, ReplicaFaults, Scenario, Simulation,
+    SlowStorage, Task,
 };
 
 use super::{Map, Partition, Partitions};
@@ -77,7 +77,11 @@ fn all_fault_kinds() -> Vec<FaultKind> {
         LaggingSplit,
         OldMap,
     ];
-    Fault::ALL.map(FaultKind::Machine).into_iter().chain(others).collect()
+    Fault::ALL
+        .map(FaultKind::Machine)
+        .into_iter()
+        .chain(others)
+        .collect()
 }
 
 /// Runs `seeds`, and further seeds until each fault kind has occurred. A single seed is run alone, for debugging.
@@ -119,14 +123,21 @@ impl FaultState {
     /// lose. `wrap` may add a checker to the storage.
     pub(crate) async fn start_host<E: Engine, G: GroupStorage>(
         &self,
-        Boot { process, storage, transport }: Boot<SharedFileLog>,
+        Boot {
+            process,
+            storage,
+            transport,
+        }: Boot<SharedFileLog>,
         group_config: NodeConfig,
         wrap: impl FnOnce(Faulty<SlowStorage<SharedFileLog>>) -> G,
     ) -> Result<Host<(), E>, BootError> {
         let storage = wrap(self.replica_faults.wrap(&process, storage));
         let transport = self.replica_faults.wrap(&process, transport);
-        let config = HostConfig::default().rests(!self.state().without_heartbeats.contains(&process.id()));
-        let builder = process.host_builder("table", storage, transport).engine::<E>();
+        let config =
+            HostConfig::default().rests(!self.state().without_heartbeats.contains(&process.id()));
+        let builder = process
+            .host_builder("table", storage, transport)
+            .engine::<E>();
         let host = builder.config(config).group_config(group_config).start()?;
         let due = self.state().losses_due.remove(&host.id());
         if let Some(group) = due.filter(|group| host.groups().contains(group)) {
@@ -191,10 +202,23 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         let (seed, mut kinds) = (sim.seed(), all_fault_kinds());
         let mut shuffle = Random::new(seed / 2).stream("deck", 0);
         kinds.sort_by_cached_key(|_| shuffle.next());
-        let assigned = kinds.into_iter().skip(seed as usize % 2).step_by(2).map(|kind| (kind, 0)).collect();
+        let assigned = kinds
+            .into_iter()
+            .skip(seed as usize % 2)
+            .step_by(2)
+            .map(|kind| (kind, 0))
+            .collect();
         fault_state.replica_faults.replay_within(2 * SECOND);
         let (random, occurred) = (Random::new(seed).stream("storm", 0), FaultKinds::new());
-        Self { sim, fault_state, random, assigned, occurred, changes: Vec::new(), upgrade_at: Duration::MAX }
+        Self {
+            sim,
+            fault_state,
+            random,
+            assigned,
+            occurred,
+            changes: Vec::new(),
+            upgrade_at: Duration::MAX,
+        }
     }
 
     /// Runs for `duration`, with a fault every `gap` on average, and up to 50 % longer for kinds that have not occurred. Calls `meanwhile`
@@ -209,7 +233,13 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         loop {
             let wait = self.random_duration(2 * gap);
             self.run_for(wait);
-            if self.sim.now() >= if self.assigned.is_empty() { end } else { latest } {
+            if self.sim.now()
+                >= if self.assigned.is_empty() {
+                    end
+                } else {
+                    latest
+                }
+            {
                 return self.occurred;
             }
             self.inject_next();
@@ -222,10 +252,11 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
     }
 
     fn inject_next(&mut self) {
-        self.assigned.retain(|(kind, attempts)| !self.occurred.contains(kind) && *attempts < ATTEMPTS_MAX);
+        self.assigned
+            .retain(|(kind, attempts)| !self.occurred.contains(kind) && *attempts < ATTEMPTS_MAX);
         self.assigned.sort_by_key(|(_, attempts)| *attempts);
-        if let Some(position) =
-            (0..self.assigned.len()).find(|position| self.inject(self.assigned[*position].0).is_some())
+        if let Some(position) = (0..self.assigned.len())
+            .find(|position| self.inject(self.assigned[*position].0).is_some())
         {
             self.assigned[position].1 += 1;
         } else {
@@ -267,22 +298,46 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
     }
 
     fn inject_into_replica(&mut self, kind: FaultKind, target: Target) -> Option<()> {
-        let Target { host, group, peer, non_member, .. } = target;
+        let Target {
+            host,
+            group,
+            peer,
+            non_member,
+            ..
+        } = target;
         let duration = SECOND / 2 + self.random_duration(LONG);
         match kind {
-            FaultKind::NoFrames => self.set_replica_fault(host, group, ReplicaFault::Deaf, duration),
-            FaultKind::Stall => self.set_replica_fault(host, group, ReplicaFault::Stalled, duration),
+            FaultKind::NoFrames => {
+                self.set_replica_fault(host, group, ReplicaFault::Deaf, duration)
+            }
+            FaultKind::Stall => {
+                self.set_replica_fault(host, group, ReplicaFault::Stalled, duration)
+            }
             FaultKind::LateStart => {
-                for other in newest_map(self.sim).partitions().iter().map(|partition| partition.group) {
+                for other in newest_map(self.sim)
+                    .partitions()
+                    .iter()
+                    .map(|partition| partition.group)
+                {
                     if other == group || self.random.one_in(2) {
-                        self.set_replica_fault(host, other, ReplicaFault::Absent, duration + SECOND);
+                        self.set_replica_fault(
+                            host,
+                            other,
+                            ReplicaFault::Absent,
+                            duration + SECOND,
+                        );
                     }
                 }
                 self.sim.restart(host);
             }
             FaultKind::LostLog => {
-                self.fault_state.host_with_lost_log(group).is_none().then_some(())?;
-                self.sim.log(format_args!("node {host} is to lose its log of group {group}"));
+                self.fault_state
+                    .host_with_lost_log(group)
+                    .is_none()
+                    .then_some(())?;
+                self.sim.log(format_args!(
+                    "node {host} is to lose its log of group {group}"
+                ));
                 self.fault_state.state().lost_logs.insert(group, host);
                 self.fault_state.state().losses_due.insert(host, group);
                 self.sim.restart(host);
@@ -292,9 +347,16 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
             FaultKind::MoveAndBack => {
                 let replica_faults = self.fault_state.replica_faults.clone();
                 let change = self.sim.spawn(peer, async move |app, _| {
-                    let (partitions, before) = (app.partitions().clone(), replica_faults.counts().echoes);
-                    partitions.move_replica(group, host, non_member).await.is_ok()
-                        && partitions.move_replica(group, non_member, host).await.is_ok()
+                    let (partitions, before) =
+                        (app.partitions().clone(), replica_faults.counts().echoes);
+                    partitions
+                        .move_replica(group, host, non_member)
+                        .await
+                        .is_ok()
+                        && partitions
+                            .move_replica(group, non_member, host)
+                            .await
+                            .is_ok()
                         && replica_faults.counts().echoes > before
                 });
                 self.changes.push((kind, change));
@@ -313,33 +375,81 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
 
     fn target(&mut self) -> Option<Target> {
         let (map, healthy) = (newest_map(self.sim), healthy(self.sim));
-        let targets = A::keys().into_iter().filter(|_| map.is_ready()).filter_map(|key| {
-            let partition = map.partition_of(&key).filter(|partition| partition.split.is_none())?;
-            let members = map.placement(partition.group).filter(|it| it.is_settled())?.hosts();
-            let host = *self.random.pick(members).filter(|host| healthy.contains(host))?;
-            let peer = *members.iter().find(|peer| **peer != host && healthy.contains(peer))?;
-            let non_member =
-                map.hosts().find(|other| !members.contains(other) && !map.is_draining(*other))?;
-            Some(Target { host, group: partition.group, key, peer, non_member })
-        });
+        let targets = A::keys()
+            .into_iter()
+            .filter(|_| map.is_ready())
+            .filter_map(|key| {
+                let partition = map
+                    .partition_of(&key)
+                    .filter(|partition| partition.split.is_none())?;
+                let members = map
+                    .placement(partition.group)
+                    .filter(|it| it.is_settled())?
+                    .hosts();
+                let host = *self
+                    .random
+                    .pick(members)
+                    .filter(|host| healthy.contains(host))?;
+                let peer = *members
+                    .iter()
+                    .find(|peer| **peer != host && healthy.contains(peer))?;
+                let non_member = map
+                    .hosts()
+                    .find(|other| !members.contains(other) && !map.is_draining(*other))?;
+                Some(Target {
+                    host,
+                    group: partition.group,
+                    key,
+                    peer,
+                    non_member,
+                })
+            });
         let targets: Vec<Target> = targets.collect();
         self.random.pick(&targets).cloned()
     }
 
-    fn set_replica_fault(&self, host: NodeId, group: GroupId, fault: ReplicaFault, duration: Duration) {
-        self.sim.log(format_args!("group {group} on node {host} is {fault:?} for {duration:?}"));
-        self.fault_state.replica_faults.set(host, group, fault, self.sim.now() + duration);
+    fn set_replica_fault(
+        &self,
+        host: NodeId,
+        group: GroupId,
+        fault: ReplicaFault,
+        duration: Duration,
+    ) {
+        self.sim.log(format_args!(
+            "group {group} on node {host} is {fault:?} for {duration:?}"
+        ));
+        self.fault_state
+            .replica_faults
+            .set(host, group, fault, self.sim.now() + duration);
     }
 
     /// Disables host heartbeats on exactly `hosts`, and restarts the hosts whose setting changes.
     fn set_without_heartbeats(&mut self, hosts: Vec<NodeId>) {
-        self.sim.log(format_args!("the nodes {hosts:?} run without host heartbeats"));
-        let before = std::mem::replace(&mut self.fault_state.state().without_heartbeats, hosts.clone());
-        let changed = self.sim.nodes().into_iter().filter(|it| before.contains(it) != hosts.contains(it));
+        self.sim.log(format_args!(
+            "the nodes {hosts:?} run without host heartbeats"
+        ));
+        let before = std::mem::replace(
+            &mut self.fault_state.state().without_heartbeats,
+            hosts.clone(),
+        );
+        let changed = self
+            .sim
+            .nodes()
+            .into_iter()
+            .filter(|it| before.contains(it) != hosts.contains(it));
         changed.for_each(|host| self.sim.restart(host));
     }
 
-    fn begin_move(&mut self, &Target { host, group, peer, non_member, .. }: &Target) {
+    fn begin_move(
+        &mut self,
+        &Target {
+            host,
+            group,
+            peer,
+            non_member,
+            ..
+        }: &Target,
+    ) {
         self.sim.spawn(peer, async move |app, _| {
             let partitions = app.partitions().clone();
             partitions.move_replica(group, host, non_member).await
@@ -355,16 +465,37 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
                 .any(|app| app.quiescent_groups() > 0)
         };
         self.fault_state.state().are_clients_paused = true;
-        let is_quiescent = is_quiescent(self) || self.run_until(LONG, |nemesis| is_quiescent(nemesis));
+        let is_quiescent =
+            is_quiescent(self) || self.run_until(LONG, |nemesis| is_quiescent(nemesis));
         self.fault_state.state().are_clients_paused = false;
-        self.occurred.extend(is_quiescent.then_some(FaultKind::Machine(Fault::Storm)));
+        self.occurred
+            .extend(is_quiescent.then_some(FaultKind::Machine(Fault::Storm)));
         self.sim.inject(Fault::Storm);
     }
 
     /// Splits the target's range while one follower receives no frames.
-    fn split_without(&mut self, Target { host, group, key, peer, .. }: Target) -> Option<()> {
-        newest_map(self.sim).partition_of(&key)?.span.range().filter(|range| range.start.as_ref() != key)?;
-        let leads = self.sim.app(host)?.partitions().led().iter().any(|span| span.contains(&key));
+    fn split_without(
+        &mut self,
+        Target {
+            host,
+            group,
+            key,
+            peer,
+            ..
+        }: Target,
+    ) -> Option<()> {
+        newest_map(self.sim)
+            .partition_of(&key)?
+            .span
+            .range()
+            .filter(|range| range.start.as_ref() != key)?;
+        let leads = self
+            .sim
+            .app(host)?
+            .partitions()
+            .led()
+            .iter()
+            .any(|span| span.contains(&key));
         let (host, peer) = if leads { (peer, host) } else { (host, peer) };
         let until = self.sim.now() + 2 * LONG;
         self.set_replica_fault(host, group, ReplicaFault::Deaf, 2 * LONG);
@@ -374,14 +505,24 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         });
         self.changes.push((FaultKind::LaggingSplit, change));
         // With one member receiving no frames, almost any other fault would block the split until that member recovers.
-        self.run_until(LONG, |nemesis| nemesis.changes.last().is_some_and(|(_, change)| change.is_over()));
+        self.run_until(LONG, |nemesis| {
+            nemesis
+                .changes
+                .last()
+                .is_some_and(|(_, change)| change.is_over())
+        });
         Some(())
     }
 
     /// Waits up to a second for a machine on which `holds` is true, and cuts its power at one of its next 2 disk operations.
     fn crash_when(&mut self, holds: fn(&ReplicaFaults, NodeId) -> bool) {
         let (replica_faults, hosts) = (&self.fault_state.replica_faults, healthy(self.sim));
-        let due = || hosts.iter().copied().find(|host| holds(replica_faults, *host));
+        let due = || {
+            hosts
+                .iter()
+                .copied()
+                .find(|host| holds(replica_faults, *host))
+        };
         self.sim.run_until(SECOND, |_| due().is_some());
         if let Some(host) = due() {
             let (operations, down_for) = (self.random.below(2), self.random_duration(SECOND));
@@ -403,11 +544,18 @@ impl<A: HostProgram> Scenario for Nemesis<'_, A> {
 
     /// Records the fault kinds that have occurred.
     fn check(&mut self) {
-        let (counts, newest) = (self.fault_state.replica_faults.counts(), newest_map(self.sim));
-        let map_of = |host: &NodeId| Some(self.sim.app(*host)?.partitions().map()).filter(|it| it.is_ready());
+        let (counts, newest) = (
+            self.fault_state.replica_faults.counts(),
+            newest_map(self.sim),
+        );
+        let map_of = |host: &NodeId| {
+            Some(self.sim.app(*host)?.partitions().map()).filter(|it| it.is_ready())
+        };
         let is_stale = |map: Arc<Map>| {
             let hosts = |map: &Map, group| map.placement(group).map(|it| it.hosts().to_vec());
-            map.partitions().iter().any(|it| hosts(&map, it.group) != hosts(&newest, it.group))
+            map.partitions()
+                .iter()
+                .any(|it| hosts(&map, it.group) != hosts(&newest, it.group))
         };
         let state = self.fault_state.state();
         let seen = [
@@ -419,12 +567,18 @@ impl<A: HostProgram> Scenario for Nemesis<'_, A> {
             (FaultKind::LostLog, state.has_lost_a_log),
             (
                 FaultKind::NoHostHeartbeats,
-                2 * state.without_heartbeats.iter().filter_map(map_of).count() >= self.sim.nodes().len(),
+                2 * state.without_heartbeats.iter().filter_map(map_of).count()
+                    >= self.sim.nodes().len(),
             ),
-            (FaultKind::OldMap, healthy(self.sim).iter().filter_map(map_of).any(is_stale)),
+            (
+                FaultKind::OldMap,
+                healthy(self.sim).iter().filter_map(map_of).any(is_stale),
+            ),
         ];
-        for (host, app) in
-            state.without_heartbeats.iter().filter_map(|host| Some((host, self.sim.app(*host)?)))
+        for (host, app) in state
+            .without_heartbeats
+            .iter()
+            .filter_map(|host| Some((host, self.sim.app(*host)?)))
         {
             assert_eq!(
                 app.quiescent_groups(),
@@ -433,8 +587,15 @@ impl<A: HostProgram> Scenario for Nemesis<'_, A> {
             );
         }
         drop(state);
-        let done = self.changes.iter().map(|(kind, change)| (*kind, change.take() == Some(true)));
-        self.occurred.extend(seen.into_iter().chain(done).filter_map(|(kind, has)| has.then_some(kind)));
+        let done = self
+            .changes
+            .iter()
+            .map(|(kind, change)| (*kind, change.take() == Some(true)));
+        self.occurred.extend(
+            seen.into_iter()
+                .chain(done)
+                .filter_map(|(kind, has)| has.then_some(kind)),
+        );
         if self.upgrade_at <= self.sim.now() {
             self.upgrade_at = Duration::MAX;
             self.set_without_heartbeats(Vec::new());
@@ -443,10 +604,16 @@ impl<A: HostProgram> Scenario for Nemesis<'_, A> {
 }
 
 fn healthy<A: HostProgram>(sim: &Simulation<A>) -> Vec<NodeId> {
-    sim.nodes().into_iter().filter(|host| sim.health(*host) == Health::Well).collect()
+    sim.nodes()
+        .into_iter()
+        .filter(|host| sim.health(*host) == Health::Well)
+        .collect()
 }
 
 fn newest_map<A: HostProgram>(sim: &Simulation<A>) -> Arc<Map> {
-    let maps = sim.nodes().into_iter().filter_map(|host| Some(sim.app(host)?.partitions().map()));
+    let maps = sim
+        .nodes()
+        .into_iter()
+        .filter_map(|host| Some(sim.app(host)?.partitions().map()));
     maps.max_by_key(|map| map.epoch()).unwrap_or_default()
 }

@@ -19,7 +19,14 @@ on_both_engines! {
 
 /// Returns a cluster of the hosts 1 to 4, in which host 4 has replaced host 1 as a replica of the only partition. Also returns a backup.
 fn earlier_cluster(engine: TestEngine, seed: u64) -> (World, Vec<u8>) {
-    let mut world = World::filled(engine, seed, ClusterSpec { first_hosts: 3, ..ClusterSpec::quiet(4) });
+    let mut world = World::filled(
+        engine,
+        seed,
+        ClusterSpec {
+            first_hosts: 3,
+            ..ClusterSpec::quiet(4)
+        },
+    );
     world.run_ok_on(1, async |actor| actor.partitions.add_host(4, "").await);
     world.move_partition("a", &[(1, 4)]);
     let backup = world.on(1, async |actor| {
@@ -52,7 +59,10 @@ pub(super) fn recovered_cluster(engine: TestEngine) -> Violations {
 pub(super) fn random_restore(engine: TestEngine, seed: u64) -> Violations {
     let (mut world, backup) = earlier_cluster(engine, seed);
     let mut random = Random::new(seed);
-    for at in ["e", "i", "m"].into_iter().take(random.between(2, 3) as usize) {
+    for at in ["e", "i", "m"]
+        .into_iter()
+        .take(random.between(2, 3) as usize)
+    {
         world.run_ok_on(1, async move |actor| actor.partitions.split(at).await);
     }
     if random.one_in(2) {
@@ -72,7 +82,11 @@ fn restore_beside_old_process_or_disk_under_random_crashes_loses_nothing() {
 }
 
 /// Restores `backup` onto a new cluster of the hosts 1 to 3, and adds host 4 with its old disk. Then restarts the other hosts in turn.
-fn restore_beside_host_4(mut world: World, backup: Vec<u8>, mut random: Option<Random>) -> Violations {
+fn restore_beside_host_4(
+    mut world: World,
+    backup: Vec<u8>,
+    mut random: Option<Random>,
+) -> Violations {
     world.sim.run_for(3 * SECOND);
     let old_epoch = world.map(4).epoch();
     if random.as_mut().is_none_or(|random| random.one_in(3)) {
@@ -85,15 +99,23 @@ fn restore_beside_host_4(mut world: World, backup: Vec<u8>, mut random: Option<R
     world.history().writes = writes;
     (1..=3).for_each(|host| world.sim.start(host));
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
-    world.on(1, async |actor| actor.partitions.restore(Cursor::new(backup)).await).unwrap();
+    world
+        .on(1, async |actor| {
+            actor.partitions.restore(Cursor::new(backup)).await
+        })
+        .unwrap();
     world.write_all(1);
-    world.sim.spawn(1, async |actor, _| actor.partitions.add_host(4, "").await);
+    world
+        .sim
+        .spawn(1, async |actor, _| actor.partitions.add_host(4, "").await);
     world.sim.run_for(3 * SECOND);
     let map = world.map(1);
     assert!(map.epoch() < old_epoch && map.hosts().count() == 4, "{map}");
 
     world.sim.start(4);
-    let further = random.iter_mut().flat_map(|random| [(); 4].map(|()| random.between(1, 4)));
+    let further = random
+        .iter_mut()
+        .flat_map(|random| [(); 4].map(|()| random.between(1, 4)));
     for host in (1..=3).chain(further) {
         world.sim.run_for(3 * SECOND);
         world.sim.restart(host);
@@ -105,12 +127,21 @@ fn restore_beside_host_4(mut world: World, backup: Vec<u8>, mut random: Option<R
         world.map(*host).epoch() < old_epoch && world.sim.app(*host).is_some_and(has_log)
     };
     if let Some(host) = (1..=3).find(|host| !has_data(host)) {
-        violations.insert(FENCED, format!("host {host} has adopted the old map\n{}", world.state()));
+        violations.insert(
+            FENCED,
+            format!("host {host} has adopted the old map\n{}", world.state()),
+        );
         return violations;
     }
-    let refusal = world.on(4, async |actor| actor.read("a".into()).await).unwrap_err().to_string();
+    let refusal = world
+        .on(4, async |actor| actor.read("a".into()).await)
+        .unwrap_err()
+        .to_string();
     assert!(refusal.contains("belongs to another cluster"), "{refusal}");
-    assert_eq!(world.run_ok_on(1, async |actor| actor.scan().await).len(), all_keys().count());
+    assert_eq!(
+        world.run_ok_on(1, async |actor| actor.scan().await).len(),
+        all_keys().count()
+    );
 
     // The remedy of the refusal.
     world.wipe(4);

@@ -16,7 +16,8 @@ pub(crate) type Property = &'static str;
 pub(crate) const LINEARIZABLE: Property = "each key is linearizable";
 pub(crate) const ONCE: Property =
     "a command is applied once if acknowledged, never if rejected, and otherwise at most once";
-pub(crate) const ONE_PARTITION: Property = "each key has one partition at an epoch, the same on all hosts";
+pub(crate) const ONE_PARTITION: Property =
+    "each key has one partition at an epoch, the same on all hosts";
 pub(crate) const ONE_GROUP: Property = "no key is served by two groups";
 pub(crate) const LOG_RETAINED: Property = "no host removes a log that its group relies on";
 pub(crate) const VOTES: Property =
@@ -27,8 +28,10 @@ pub(crate) const BALANCED: Property = "after the faults the planner reaches its 
 pub(crate) const MOVES_LIMITED: Property = "the planner keeps the moves in progress at its limit";
 pub(crate) const REPORTS_FAULTS: Property = "a report shows the health of each group";
 pub(crate) const RESTORED_WHOLE: Property = "no client reads the data of an incomplete restore";
-pub(crate) const SURVIVES: Property = "a recovery keeps every write that a surviving replica has applied";
-pub(crate) const FENCED: Property = "a host that was declared lost serves nothing from its replaced groups";
+pub(crate) const SURVIVES: Property =
+    "a recovery keeps every write that a surviving replica has applied";
+pub(crate) const FENCED: Property =
+    "a host that was declared lost serves nothing from its replaced groups";
 pub(crate) const ALL: [Property; 13] = [
     SURVIVES,
     FENCED,
@@ -90,14 +93,20 @@ impl History {
     }
 
     pub(crate) fn acknowledged(&self) -> usize {
-        self.writes.iter().filter(|write| matches!(write.outcome, WriteOutcome::Acknowledged { .. })).count()
+        self.writes
+            .iter()
+            .filter(|write| matches!(write.outcome, WriteOutcome::Acknowledged { .. }))
+            .count()
     }
 
     /// Returns the number of groups that were seen with a leaving replica.
     pub(crate) fn moved_groups(&self) -> usize {
         let groups = self.maps.values().flat_map(|map| map.groups());
         let moving = groups.filter(|(_, placement)| !placement.leaving().is_empty());
-        moving.map(|(group, _)| group).collect::<BTreeSet<_>>().len()
+        moving
+            .map(|(group, _)| group)
+            .collect::<BTreeSet<_>>()
+            .len()
     }
 
     pub(crate) fn record_map(&mut self, map: Arc<Map>) {
@@ -118,7 +127,8 @@ impl History {
                 (Some(range), Some(other)) => !range.intersection(other).is_empty(),
                 _ => span == other,
             };
-            if let Some((other, other_span)) = spans[..at].iter().find(|(_, other)| overlaps(other)) {
+            if let Some((other, other_span)) = spans[..at].iter().find(|(_, other)| overlaps(other))
+            {
                 self.record_violation(
                     ONE_GROUP,
                     format!("group {one} serves {span}, and group {other} {other_span}"),
@@ -129,12 +139,22 @@ impl History {
 
     /// Returns true if a recovery may have lost a write to `key` that began at the stamp `invoked`.
     fn may_be_lost(&self, key: &Key, invoked: u64) -> bool {
-        self.losses.iter().any(|(span, until)| invoked < *until && span.contains(key.as_ref()))
+        self.losses
+            .iter()
+            .any(|(span, until)| invoked < *until && span.contains(key.as_ref()))
     }
 
     pub(crate) fn check_linearizable(&mut self) {
         let mut calls = BTreeMap::<Key, Vec<Call>>::new();
-        for (value, Write { keys, invoked, outcome }) in (0..).zip(&self.writes) {
+        for (
+            value,
+            Write {
+                keys,
+                invoked,
+                outcome,
+            },
+        ) in (0..).zip(&self.writes)
+        {
             let acknowledged = match outcome {
                 WriteOutcome::Refused => continue,
                 WriteOutcome::Unknown => None,
@@ -142,10 +162,16 @@ impl History {
             };
             for key in keys {
                 let acknowledged = acknowledged.filter(|_| !self.may_be_lost(key, *invoked));
-                calls.entry(key.clone()).or_default().push(Call::write(*invoked, acknowledged, value));
+                calls.entry(key.clone()).or_default().push(Call::write(
+                    *invoked,
+                    acknowledged,
+                    value,
+                ));
             }
         }
-        self.reads.iter().for_each(|(key, read)| calls.entry(key.clone()).or_default().push(*read));
+        self.reads
+            .iter()
+            .for_each(|(key, read)| calls.entry(key.clone()).or_default().push(*read));
         for (key, calls) in calls {
             if let Err(why) = linearizability::check(&calls) {
                 self.record_violation(LINEARIZABLE, format!("{key}: {why}"));
@@ -161,10 +187,13 @@ impl History {
             let counts: BTreeSet<usize> = write.keys.iter().map(count).collect();
             let is_lossy = |key| self.may_be_lost(key, write.invoked);
             let holds = match write.outcome {
-                WriteOutcome::Unknown if write.keys.iter().any(is_lossy) => counts.iter().all(|it| *it <= 1),
-                WriteOutcome::Acknowledged { .. } if write.keys.iter().any(is_lossy) => {
-                    write.keys.iter().all(|key| count(key) == 1 || (count(key) == 0 && is_lossy(key)))
+                WriteOutcome::Unknown if write.keys.iter().any(is_lossy) => {
+                    counts.iter().all(|it| *it <= 1)
                 }
+                WriteOutcome::Acknowledged { .. } if write.keys.iter().any(is_lossy) => write
+                    .keys
+                    .iter()
+                    .all(|key| count(key) == 1 || (count(key) == 0 && is_lossy(key))),
                 WriteOutcome::Refused => counts == [0].into(),
                 WriteOutcome::Unknown => counts == [0].into() || counts == [1].into(),
                 WriteOutcome::Acknowledged { position, .. } => {
@@ -173,7 +202,9 @@ impl History {
             };
             (!holds).then(|| format!("value {value} is there {counts:?} times: {write:?}"))
         });
-        violation.into_iter().for_each(|details| self.record_violation(ONCE, details));
+        violation
+            .into_iter()
+            .for_each(|details| self.record_violation(ONCE, details));
     }
 }
 
@@ -182,15 +213,18 @@ pub(crate) fn covers_all_keys(map: &Map) -> bool {
     let partitions = map.partitions();
     let groups: BTreeSet<GroupId> = partitions.iter().map(|partition| partition.group).collect();
     let mut next = Some(Key::default());
-    let follows = (0..).zip(partitions).all(|(position, partition)| match &partition.span {
-        Span::Slot { index, count } => {
-            next = None;
-            *index == position && *count as usize == partitions.len()
-        }
-        Span::Range(range) => {
-            !range.is_empty()
-                && std::mem::replace(&mut next, range.end.clone()).as_ref() == Some(&range.start)
-        }
-    });
+    let follows = (0..)
+        .zip(partitions)
+        .all(|(position, partition)| match &partition.span {
+            Span::Slot { index, count } => {
+                next = None;
+                *index == position && *count as usize == partitions.len()
+            }
+            Span::Range(range) => {
+                !range.is_empty()
+                    && std::mem::replace(&mut next, range.end.clone()).as_ref()
+                        == Some(&range.start)
+            }
+        });
     partitions.is_empty() || (follows && next.is_none() && groups.len() == partitions.len())
 }

@@ -37,7 +37,10 @@ on_both_engines! {
 }
 
 fn sources(plan: &RecoveryPlan) -> Vec<Option<u64>> {
-    plan.partitions.iter().map(|partition| partition.source.map(|source| source.host.0)).collect()
+    plan.partitions
+        .iter()
+        .map(|partition| partition.source.map(|source| source.host.0))
+        .collect()
 }
 
 fn lose(world: &mut World, hosts: &[u64]) {
@@ -59,7 +62,10 @@ fn lost_partition(engine: TestEngine) -> Violations {
     assert!(world.plan_recovery(1, &[]).unwrap().is_empty());
     lose(&mut world, &[4]);
     let refusal = |world: &mut World, lost| world.plan_recovery(1, lost).unwrap_err().to_string();
-    assert!(refusal(&mut world, &[]).starts_with("host 4 does not respond; start it, or declare it lost"));
+    assert!(
+        refusal(&mut world, &[])
+            .starts_with("host 4 does not respond; start it, or declare it lost")
+    );
     assert!(refusal(&mut world, &[4, 9]).starts_with("there is no host 9"));
     world.sim.sever(1, 5);
     assert!(refusal(&mut world, &[4, 5]).starts_with("host 5 responds"));
@@ -68,7 +74,14 @@ fn lost_partition(engine: TestEngine) -> Violations {
     lose(&mut world, &[5]);
     let plan = world.recover(1, &[4, 5]);
     assert_eq!((plan.map, sources(&plan)), (None, vec![Some(3)]), "{plan}");
-    assert_eq!(world.map(2).placement(world.group_of("i")).unwrap().to_string(), "on 1, 2, 3");
+    assert_eq!(
+        world
+            .map(2)
+            .placement(world.group_of("i"))
+            .unwrap()
+            .to_string(),
+        "on 1, 2, 3"
+    );
     world.write_all(2);
     world.run_ok_on(1, async |Actor { partitions, .. }| {
         partitions.remove_host(4).await?;
@@ -85,36 +98,57 @@ fn no_survivor(engine: TestEngine) -> Violations {
     let mut outdated = world.plan_recovery(1, &[4, 5]).unwrap();
     lose(&mut world, &[6]);
     outdated.lost.push(NodeId(6));
-    let refused = world.on(1, async move |actor| actor.partitions.unsafe_recover(&outdated).await);
+    let refused = world.on(1, async move |actor| {
+        actor.partitions.unsafe_recover(&outdated).await
+    });
     assert!(
         matches!(&refused, Err(Error::Refused { reason }) if reason.contains("no survivor")),
         "{refused:?}"
     );
     let plan = world.recover(1, &[4, 5, 6]);
     assert!(
-        plan.to_string().starts_with(r#""i"..: group 1000001 has no survivor, and restarts EMPTY"#),
+        plan.to_string()
+            .starts_with(r#""i"..: group 1000001 has no survivor, and restarts EMPTY"#),
         "{plan}"
     );
     world.accept_losses(1, &plan);
-    assert_eq!(world.run_ok_on(2, async |actor| actor.scan().await).len(), 8);
+    assert_eq!(
+        world.run_ok_on(2, async |actor| actor.scan().await).len(),
+        8
+    );
     world.write_all(3);
     world.finish()
 }
 
 /// The survivor restarts, so it does not know that its last entries are committed. Afterwards new hosts replace the lost hosts.
 fn last_host(engine: TestEngine) -> Violations {
-    let spec = ClusterSpec { first_hosts: 3, slots: Some(2), ..ClusterSpec::quiet(5) };
+    let spec = ClusterSpec {
+        first_hosts: 3,
+        slots: Some(2),
+        ..ClusterSpec::quiet(5)
+    };
     let mut world = World::filled(engine, 52, spec);
     lose(&mut world, &[1, 2, 3]);
     world.sim.start(3);
     let plan = world.recover(3, &[1, 2]);
-    assert_eq!((plan.map.is_some(), sources(&plan)), (true, vec![Some(3); 2]), "{plan}");
+    assert_eq!(
+        (plan.map.is_some(), sources(&plan)),
+        (true, vec![Some(3); 2]),
+        "{plan}"
+    );
     world.write_all(3);
     world.run_ok_on(3, async |Actor { partitions, .. }| {
         partitions.replace_host(1, 4, "").await?;
         partitions.replace_host(2, 5, "").await
     });
-    assert!(world.map(3).groups().all(|(_, it)| it.to_string() == "on 3, 4, 5"), "{}", world.map(3));
+    assert!(
+        world
+            .map(3)
+            .groups()
+            .all(|(_, it)| it.to_string() == "on 3, 4, 5"),
+        "{}",
+        world.map(3)
+    );
     lose(&mut world, &[3, 4, 5]);
     [4, 5].into_iter().for_each(|host| world.sim.start(host));
     world.sim.run_for(5 * SECOND);
@@ -128,7 +162,11 @@ fn only_learners(engine: TestEngine) -> Violations {
     world.move_partition("a", &[(1, 4)]);
     lose(&mut world, &[1, 2, 3]);
     let plan = world.recover(5, &[1, 2, 3]);
-    assert_eq!((plan.map.is_some(), sources(&plan)), (true, vec![Some(4)]), "{plan}");
+    assert_eq!(
+        (plan.map.is_some(), sources(&plan)),
+        (true, vec![Some(4)]),
+        "{plan}"
+    );
     world.write_all(5);
     world.sim.run_for(3 * SECOND);
     lose(&mut world, &[4]);
@@ -145,9 +183,18 @@ fn wiped_voters(engine: TestEngine) -> Violations {
     (1..=3).for_each(|host| world.wipe(host));
     (1..=3).for_each(|host| world.sim.start(host));
     world.sim.run_for(5 * SECOND);
-    assert!(world.on(1, async |actor| actor.read("a".into()).await).is_err(), "no empty cluster has begun");
+    assert!(
+        world
+            .on(1, async |actor| actor.read("a".into()).await)
+            .is_err(),
+        "no empty cluster has begun"
+    );
     let plan = world.recover(2, &[]);
-    assert_eq!((plan.map.is_some(), sources(&plan)), (true, vec![Some(4)]), "{plan}");
+    assert_eq!(
+        (plan.map.is_some(), sources(&plan)),
+        (true, vec![Some(4)]),
+        "{plan}"
+    );
     world.write_all(1);
     world.finish()
 }
@@ -174,10 +221,15 @@ pub(super) fn map_without_split(engine: TestEngine) -> Violations {
 fn survivor_without_split(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 56, ClusterSpec::quiet(5));
     let lower = world.group_of("a");
-    world.run_ok_on(1, async move |actor| actor.partitions.transfer_leader(lower, 1).await);
+    world.run_ok_on(1, async move |actor| {
+        actor.partitions.transfer_leader(lower, 1).await
+    });
     world.sim.run_for(SECOND);
     let deafen = |world: &World, until| {
-        world.fault_state.replica_faults.set(NodeId(3), lower, ReplicaFault::Deaf, until);
+        world
+            .fault_state
+            .replica_faults
+            .set(NodeId(3), lower, ReplicaFault::Deaf, until);
     };
     deafen(&world, Duration::MAX);
     world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
@@ -221,8 +273,13 @@ pub(super) fn lost_new_group(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 58, ClusterSpec::quiet(3));
     lose(&mut world, &[3]);
     world.sim.run_for(5 * SECOND);
-    let split = Change::Split { at: "i".into(), initial_members: vec![NodeId(1), NodeId(2)] };
-    world.run_ok_on(1, async |actor| actor.partitions.context().change(split).await);
+    let split = Change::Split {
+        at: "i".into(),
+        initial_members: vec![NodeId(1), NodeId(2)],
+    };
+    world.run_ok_on(1, async |actor| {
+        actor.partitions.context().change(split).await
+    });
     world.sim.run_for(3 * SECOND);
     let new_group = world.map(1).partitions()[0].split.as_ref().unwrap().group;
     world.on(1, async move |actor| actor.lose_log(new_group).await);
@@ -231,7 +288,10 @@ pub(super) fn lost_new_group(engine: TestEngine) -> Violations {
     world.sim.run_for(5 * SECOND);
     let plan = world.recover(2, &[]);
     assert_eq!(
-        plan.partitions.iter().map(|it| it.source.unwrap().group).collect::<Vec<_>>(),
+        plan.partitions
+            .iter()
+            .map(|it| it.source.unwrap().group)
+            .collect::<Vec<_>>(),
         [Map::FIRST_GROUP]
     );
     world.write_all(3);
@@ -249,11 +309,21 @@ fn interrupted(engine: TestEngine) -> Violations {
     loop {
         let plan = world.plan_recovery(3, &[1, 2]).unwrap();
         let epoch = world.map(3).epoch();
-        let task = world.sim.spawn(3, async move |actor, _| actor.partitions.unsafe_recover(&plan).await);
-        let has_begun =
-            |sim: &Simulation<Actor>| sim.app(3).is_some_and(|it| it.partitions.map().epoch() > epoch);
-        assert!(world.sim.run_until(20 * SECOND, has_begun) && interruptions < 10, "{}", world.state());
-        world.sim.run_until(SECOND / 2 * interruptions, |_| task.is_over());
+        let task = world.sim.spawn(3, async move |actor, _| {
+            actor.partitions.unsafe_recover(&plan).await
+        });
+        let has_begun = |sim: &Simulation<Actor>| {
+            sim.app(3)
+                .is_some_and(|it| it.partitions.map().epoch() > epoch)
+        };
+        assert!(
+            world.sim.run_until(20 * SECOND, has_begun) && interruptions < 10,
+            "{}",
+            world.state()
+        );
+        world
+            .sim
+            .run_until(SECOND / 2 * interruptions, |_| task.is_over());
         if let Some(outcome) = task.take() {
             assert_eq!(outcome, Ok(()));
             break;
@@ -283,9 +353,16 @@ pub(super) fn returning_hosts(engine: TestEngine) -> Violations {
     }
     let served = world.on(1, read);
     if served.as_ref().is_ok_and(|served| *served != current) {
-        world.history().record_violation(FENCED, format!("host 1 serves {served:?}, and not {current:?}"));
+        world.history().record_violation(
+            FENCED,
+            format!("host 1 serves {served:?}, and not {current:?}"),
+        );
     }
-    (1..=2).for_each(|host| world.sim.set_link_delay(host, 3, Duration::ZERO..=Duration::ZERO));
+    (1..=2).for_each(|host| {
+        world
+            .sim
+            .set_link_delay(host, 3, Duration::ZERO..=Duration::ZERO)
+    });
     world.sim.run_for(10 * SECOND);
     world.write_all(1);
     world.finish()
@@ -302,7 +379,11 @@ fn old_release(engine: TestEngine) -> Violations {
     world.sim.run_for(5 * SECOND);
     assert!(!world.sim.app(1).unwrap().partitions.context().is_upgraded());
     let plan = world.recover(2, &[4, 5]);
-    assert_eq!((plan.map.is_some(), sources(&plan)), (true, vec![Some(3)]), "{plan}");
+    assert_eq!(
+        (plan.map.is_some(), sources(&plan)),
+        (true, vec![Some(3)]),
+        "{plan}"
+    );
     world.write_all(1);
     world.finish()
 }
@@ -334,22 +415,48 @@ fn many_random_disasters_keep_properties_and_reach_all_outcomes() {
 /// Logs hold these bytes.
 #[test]
 fn recovery_step_encoding_is_stable() {
-    let old = World::filled(Raft, 62, ClusterSpec { slots: Some(1), ..ClusterSpec::quiet(1) })
-        .map(1)
-        .partitions()[0]
+    let old = World::filled(
+        Raft,
+        62,
+        ClusterSpec {
+            slots: Some(1),
+            ..ClusterSpec::quiet(1)
+        },
+    )
+    .map(1)
+    .partitions()[0]
         .clone();
-    let pieces = vec![Piece { span: old.span.clone(), group: None }];
+    let pieces = vec![Piece {
+        span: old.span.clone(),
+        group: None,
+    }];
     let steps = [
         (RecoveryStep::Begin, &b"\x00"[..]),
-        (RecoveryStep::Freeze { group: GroupId(5), survivors: vec![NodeId(3)] }, b"\x01\x05\x01\x03"),
         (
-            RecoveryStep::Replace { old, pieces, live: vec![NodeId(3)] },
+            RecoveryStep::Freeze {
+                group: GroupId(5),
+                survivors: vec![NodeId(3)],
+            },
+            b"\x01\x05\x01\x03",
+        ),
+        (
+            RecoveryStep::Replace {
+                old,
+                pieces,
+                live: vec![NodeId(3)],
+            },
             b"\x02\x01\x00\x01\xc0\x84\x3d\x00\x01\x01\x00\x01\x00\x01\x03",
         ),
         (RecoveryStep::End, b"\x03"),
     ];
     for (step, bytes) in steps {
-        assert_eq!(Change::Recovery(step).into_bytes().unwrap(), [b"\x0a", bytes].concat());
+        assert_eq!(
+            Change::Recovery(step).into_bytes().unwrap(),
+            [b"\x0a", bytes].concat()
+        );
     }
-    assert_eq!((Stage::Frozen, Stage::Recovering).into_bytes().unwrap(), b"\x03\x04"[..]);
+    assert_eq!(
+        (Stage::Frozen, Stage::Recovering).into_bytes().unwrap(),
+        b"\x03\x04"[..]
+    );
 }

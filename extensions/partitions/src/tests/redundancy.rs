@@ -39,7 +39,9 @@ fn swap_failed_host(mut world: World) -> Violations {
 fn host_down(engine: TestEngine) -> Violations {
     let mut world = without_host_3(engine, 20);
     let outcome = world.on(1, async |actor| actor.partitions.split("i").await);
-    let Err(Error::Unavailable { reason }) = &outcome else { panic!("{outcome:?}") };
+    let Err(Error::Unavailable { reason }) = &outcome else {
+        panic!("{outcome:?}")
+    };
     assert!(reason.starts_with("host 3 does not respond"), "{reason}");
     assert!(world.map(1).is_settled(), "the map has recorded nothing");
     world.run_ok_on(1, async |actor| actor.partitions.split("").await);
@@ -48,7 +50,9 @@ fn host_down(engine: TestEngine) -> Violations {
 
 fn starting_host(engine: TestEngine) -> Violations {
     let mut world = without_host_3(engine, 23);
-    let split = world.sim.spawn(1, async |actor, _| actor.partitions.split("i").await);
+    let split = world
+        .sim
+        .spawn(1, async |actor, _| actor.partitions.split("i").await);
     world.sim.run_for(2 * SECOND);
     world.sim.start(3);
     world.sim.run_until(20 * SECOND, |_| split.is_over());
@@ -63,7 +67,11 @@ fn failed_initial_member(engine: TestEngine) -> Violations {
     world.sim.crash(3);
     world.sim.run_for(15 * SECOND);
     world.write_all(2);
-    let new_group = world.map(1).partitions()[0].split.as_ref().expect("the split waits").group;
+    let new_group = world.map(1).partitions()[0]
+        .split
+        .as_ref()
+        .expect("the split waits")
+        .group;
     world.on(1, async move |actor| actor.lose_log(new_group).await);
     world.sim.kill(1);
     let violations = world.finish();
@@ -83,17 +91,31 @@ fn drained_initial_member(engine: TestEngine) -> Violations {
         partitions.run(&partitions.plan().await?).await?;
         partitions.split("i").await
     });
-    assert_eq!(world.map(1).placement(world.group_of("i")).unwrap().to_string(), "on 1, 2, 4");
+    assert_eq!(
+        world
+            .map(1)
+            .placement(world.group_of("i"))
+            .unwrap()
+            .to_string(),
+        "on 1, 2, 4"
+    );
     world.finish()
 }
 
 /// Hosts of version 0.1.1 record such splits.
 fn majority_as_initial_members(engine: TestEngine) -> Violations {
     let mut world = without_host_3(engine, 22);
-    let split = Change::Split { at: "i".into(), initial_members: vec![NodeId(1), NodeId(2)] };
-    world.run_ok_on(1, async |actor| actor.partitions.context().change(split).await);
+    let split = Change::Split {
+        at: "i".into(),
+        initial_members: vec![NodeId(1), NodeId(2)],
+    };
+    world.run_ok_on(1, async |actor| {
+        actor.partitions.context().change(split).await
+    });
     world.sim.run_for(10 * SECOND);
     assert_eq!(world.map(1).partitions().len(), 1, "the split waits");
-    world.run_ok_on(1, async |actor| actor.write(vec!["h".into(), "i".into()]).await);
+    world.run_ok_on(1, async |actor| {
+        actor.write(vec!["h".into(), "i".into()]).await
+    });
     swap_failed_host(world)
 }

@@ -26,7 +26,9 @@ use crate::{Error, Key, KeyRange, RemoteConfig, RemotePartitions, Span};
 
 /// Interval at which services look for requests, and clients for responses.
 const POLL: Duration = Duration::from_millis(5);
-const BROKEN: CallError = CallError::OutcomeUnknown { reason: "the connection broke" };
+const BROKEN: CallError = CallError::OutcomeUnknown {
+    reason: "the connection broke",
+};
 
 type Slot = Arc<Mutex<Option<Response>>>;
 type Queue = VecDeque<(Request, Slot)>;
@@ -63,7 +65,10 @@ impl Ports {
         let mut hosts = sim.nodes();
         hosts.retain(|host| sim.process(*host).is_some() && !self.is_open(*host));
         for host in &hosts {
-            self.queues.lock().unwrap().insert(address(*host), VecDeque::new());
+            self.queues
+                .lock()
+                .unwrap()
+                .insert(address(*host), VecDeque::new());
             let port = OpenPort(self.clone(), address(*host));
             sim.spawn(*host, |actor, _| serve(actor, port));
         }
@@ -71,25 +76,44 @@ impl Ports {
     }
 
     /// Connects a client that knows only hosts 1 and 2. One in `loss_odds` connections breaks before the response arrives.
-    async fn connect(&self, process: &Process, loss_odds: u64) -> Result<RemotePartitions<Table>, Error> {
+    async fn connect(
+        &self,
+        process: &Process,
+        loss_odds: u64,
+    ) -> Result<RemotePartitions<Table>, Error> {
         let (ports, own_process) = (self.clone(), process.clone());
         let random = Arc::new(Mutex::new(process.random("remote connections")));
         let client_id = random.lock().unwrap().next().into();
         let connector: Connector = Box::new(move |address| {
             let (ports, process, random) = (ports.clone(), own_process.clone(), random.clone());
-            Arc::new(SimulatedConnection { ports, address: address.to_owned(), process, random, loss_odds })
+            Arc::new(SimulatedConnection {
+                ports,
+                address: address.to_owned(),
+                process,
+                random,
+                loss_odds,
+            })
         });
-        let config = RemoteConfig::default().attempt_timeout(SECOND).refresh_interval(SECOND / 2);
+        let config = RemoteConfig::default()
+            .attempt_timeout(SECOND)
+            .refresh_interval(SECOND / 2);
         let seeds = [1, 2].map(NodeId).map(address);
-        RemotePartitions::connect(connector, &seeds, Arc::new(process.clock()), config, client_id).await
+        RemotePartitions::connect(
+            connector,
+            &seeds,
+            Arc::new(process.clock()),
+            config,
+            client_id,
+        )
+        .await
     }
 }
 
 async fn serve(actor: Actor, port: OpenPort) {
     let advertised = port.1.clone();
     let map_replica = actor.partitions.context().map_replica();
-    let _check =
-        map_replica.add_health_check(move |findings| findings.client_address = Some(advertised.clone()));
+    let _check = map_replica
+        .add_health_check(move |findings| findings.client_address = Some(advertised.clone()));
     let service = Arc::new(Service::new(actor.partitions.with_type(), None));
     loop {
         let requests = std::mem::take(port.0.queues.lock().unwrap().get_mut(&port.1).unwrap());
@@ -117,17 +141,27 @@ impl Connection for SimulatedConnection {
         let (request, slot) = (request.clone().round_trip().unwrap(), Slot::default());
         let is_cut = || self.ports.is_cut.load(Relaxed);
         Box::pin(async move {
-            match self.ports.queues.lock().unwrap().get_mut(&self.address).filter(|_| !is_cut()) {
+            match self
+                .ports
+                .queues
+                .lock()
+                .unwrap()
+                .get_mut(&self.address)
+                .filter(|_| !is_cut())
+            {
                 Some(queue) => queue.push_back((request, slot.clone())),
                 None => return Err(CallError::unreachable(&self.address, "connection refused")),
             }
             // A connection breaks while the request is executed, or afterwards.
-            let [breaks, is_early] = [self.loss_odds, 2].map(|odds| self.random.lock().unwrap().one_in(odds));
+            let [breaks, is_early] =
+                [self.loss_odds, 2].map(|odds| self.random.lock().unwrap().one_in(odds));
             loop {
                 self.process.sleep(POLL).await;
                 let response = slot.lock().unwrap().take();
                 match response {
-                    _ if is_cut() || (breaks && (is_early || response.is_some())) => return Err(BROKEN),
+                    _ if is_cut() || (breaks && (is_early || response.is_some())) => {
+                        return Err(BROKEN);
+                    }
                     Some(response) => return Ok(response),
                     None => {}
                 }
@@ -161,7 +195,10 @@ impl RemoteActor {
             self.client.propose_at_most_once(command).await
         };
         history.lock().unwrap().writes[value].outcome = match &outcome {
-            Ok(position) => WriteOutcome::Acknowledged { at: process.stamp(), position: *position },
+            Ok(position) => WriteOutcome::Acknowledged {
+                at: process.stamp(),
+                position: *position,
+            },
             Err(error) if error.may_have_happened() => WriteOutcome::Unknown,
             Err(_) => WriteOutcome::Refused,
         };
@@ -177,7 +214,8 @@ impl RemoteActor {
 
     async fn scan(&self) -> Option<()> {
         let invoked = self.actor.process.stamp();
-        let lookup = |span: &Span| Lookup::Rows(span.range().cloned().unwrap_or_else(KeyRange::all));
+        let lookup =
+            |span: &Span| Lookup::Rows(span.range().cloned().unwrap_or_else(KeyRange::all));
         let parts = self.client.scan(KeyRange::all(), lookup).await.ok()?;
         let count: usize = parts.iter().map(Rows::len).sum();
         let rows: Rows = parts.into_iter().flatten().collect();
@@ -202,7 +240,10 @@ impl RemoteActor {
 
     /// Sends random requests until the run is over. Counts the acknowledged writes in `acknowledged`.
     async fn run(&self, name: &str, acknowledged: &Mutex<usize>) {
-        let (keys, mut random) = (all_keys().collect::<Vec<_>>(), self.actor.process.random(name));
+        let (keys, mut random) = (
+            all_keys().collect::<Vec<_>>(),
+            self.actor.process.random(name),
+        );
         while !self.actor.history.lock().unwrap().is_over {
             let [key, other] = [(); 2].map(|()| random.pick(&keys).unwrap().clone());
             let written = match random.below(10) {
@@ -213,7 +254,10 @@ impl RemoteActor {
                 _ => self.read(key).await.and(None),
             };
             *acknowledged.lock().unwrap() += usize::from(written.is_some());
-            self.actor.process.sleep(Duration::from_millis(random.between(1, 600))).await;
+            self.actor
+                .process
+                .sleep(Duration::from_millis(random.between(1, 600)))
+                .await;
         }
     }
 }
@@ -221,17 +265,30 @@ impl RemoteActor {
 /// Runs remote clients with operators and random faults. Returns the violations, and the number of acknowledged writes.
 fn random_faults(engine: TestEngine, seed: u64) -> (Violations, usize) {
     let slots = (seed % 3 == 2).then_some(3);
-    let spec = ClusterSpec { first_hosts: 4, slots, has_operators: true, ..ClusterSpec::quiet(5) };
-    let (mut world, ports, acknowledged) =
-        (World::new(engine, seed, spec), Ports::default(), Arc::new(Mutex::new(0)));
-    world.sim.spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
+    let spec = ClusterSpec {
+        first_hosts: 4,
+        slots,
+        has_operators: true,
+        ..ClusterSpec::quiet(5)
+    };
+    let (mut world, ports, acknowledged) = (
+        World::new(engine, seed, spec),
+        Ports::default(),
+        Arc::new(Mutex::new(0)),
+    );
+    world
+        .sim
+        .spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
     let start = |sim: &mut Simulation<Actor>| {
         for host in ports.open_all(sim) {
             let (ports, acknowledged) = (ports.clone(), acknowledged.clone());
             sim.spawn(host, async move |actor, process| {
-                let Ok(client) = ports.connect(&process, 8).await else { return };
+                let Ok(client) = ports.connect(&process, 8).await else {
+                    return;
+                };
                 let remote = RemoteActor { actor, client };
-                join_all(["remote 1", "remote 2"].map(|name| remote.run(name, &acknowledged))).await;
+                join_all(["remote 1", "remote 2"].map(|name| remote.run(name, &acknowledged)))
+                    .await;
             });
         }
     };
@@ -267,7 +324,10 @@ fn remote_clients_with_many_seeds_keep_properties() {
 
 /// Every third connection breaks, while a range splits. The hosts are healthy, so every exactly-once command must be acknowledged.
 pub(super) fn broken_connections() -> Violations {
-    let (mut world, ports) = (World::filled(Raft, 1, ClusterSpec::quiet(4)), Ports::default());
+    let (mut world, ports) = (
+        World::filled(Raft, 1, ClusterSpec::quiet(4)),
+        Ports::default(),
+    );
     ports.open_all(&mut world.sim);
     world.sim.spawn(1, async |actor, process| {
         process.sleep(SECOND / 10).await;
@@ -279,7 +339,12 @@ pub(super) fn broken_connections() -> Violations {
         for _ in 0..4 {
             let outcomes = join_all(all_keys().map(|key| remote.write(vec![key], true))).await;
             if let Some(error) = outcomes.into_iter().find_map(Result::err) {
-                remote.actor.history.lock().unwrap().record_violation(CONVERGES, error.to_string());
+                remote
+                    .actor
+                    .history
+                    .lock()
+                    .unwrap()
+                    .record_violation(CONVERGES, error.to_string());
             }
             join_all(all_keys().map(|key| remote.write(vec![key], false))).await;
         }
@@ -294,16 +359,25 @@ fn remote_command_with_broken_connections_is_applied_once() {
 
 /// The response to a command is lost, and then the client reaches no host until the command times out.
 pub(super) fn lost_response_then_outage() -> Violations {
-    let (mut world, ports) = (World::filled(Raft, 1, ClusterSpec::quiet(4)), Ports::default());
+    let (mut world, ports) = (
+        World::filled(Raft, 1, ClusterSpec::quiet(4)),
+        Ports::default(),
+    );
     ports.open_all(&mut world.sim);
     world.on(4, async move |actor| {
-        let remote = RemoteActor { client: ports.connect(&actor.process, u64::MAX).await.unwrap(), actor };
+        let remote = RemoteActor {
+            client: ports.connect(&actor.process, u64::MAX).await.unwrap(),
+            actor,
+        };
         // The services take the request, but the client gets neither a response nor another connection.
         let close = async {
             remote.actor.process.sleep(POLL / 2).await;
             ports.is_cut.store(true, Relaxed);
         };
-        futures::future::join(remote.write(vec!["a".into()], true), close).await.0.unwrap_err();
+        futures::future::join(remote.write(vec!["a".into()], true), close)
+            .await
+            .0
+            .unwrap_err();
     });
     world.finish()
 }
@@ -315,7 +389,10 @@ fn remote_command_without_response_has_unknown_outcome() {
 
 #[test]
 fn remote_query_during_outage_returns_most_informative_error() {
-    let (mut world, ports) = (World::filled(Raft, 1, ClusterSpec::quiet(4)), Ports::default());
+    let (mut world, ports) = (
+        World::filled(Raft, 1, ClusterSpec::quiet(4)),
+        Ports::default(),
+    );
     ports.open_all(&mut world.sim);
     let error = world.on(4, async move |actor| {
         let client = ports.connect(&actor.process, u64::MAX).await.unwrap();
@@ -324,7 +401,10 @@ fn remote_query_during_outage_returns_most_informative_error() {
             actor.process.sleep(POLL / 2).await;
             ports.is_cut.store(true, Relaxed);
         };
-        futures::future::join(client.query(Lookup::Last("a".into())), close).await.0.unwrap_err()
+        futures::future::join(client.query(Lookup::Last("a".into())), close)
+            .await
+            .0
+            .unwrap_err()
     });
     assert_eq!(error, Error::unavailable("the connection broke"));
 }
@@ -332,13 +412,19 @@ fn remote_query_during_outage_returns_most_informative_error() {
 #[test]
 fn remote_client_with_wrong_clock_uses_time_of_hosts() {
     const YEAR_MS: i64 = 365 * 24 * 3_600_000;
-    let (mut world, ports) = (World::filled(Raft, 1, ClusterSpec::quiet(5)), Ports::default());
+    let (mut world, ports) = (
+        World::filled(Raft, 1, ClusterSpec::quiet(5)),
+        Ports::default(),
+    );
     ports.open_all(&mut world.sim);
     // Host 1 is the first address of the client, which runs on host 5.
     world.sim.set_wall(1, YEAR_MS, None);
     world.sim.set_wall(5, -YEAR_MS, None);
     let wall = world.on(5, async move |actor| {
-        let remote = RemoteActor { client: ports.connect(&actor.process, u64::MAX).await.unwrap(), actor };
+        let remote = RemoteActor {
+            client: ports.connect(&actor.process, u64::MAX).await.unwrap(),
+            actor,
+        };
         remote.write(vec!["a".into()], true).await.unwrap();
         remote.actor.process.sleep(3 * SECOND).await;
         assert_eq!(remote.client.reachable_hosts().len(), 5);
@@ -346,5 +432,8 @@ fn remote_client_with_wrong_clock_uses_time_of_hosts() {
         remote.client.clock().wall()
     });
     let true_wall = world.sim.app(2).unwrap().partitions.clock().wall();
-    assert!(wall.0.abs_diff(true_wall.0) < 1000, "{wall:?} is not {true_wall:?}");
+    assert!(
+        wall.0.abs_diff(true_wall.0) < 1000,
+        "{wall:?} is not {true_wall:?}"
+    );
 }

@@ -38,7 +38,9 @@ fn restart_without_map_quorum(engine: TestEngine) -> Violations {
 pub(super) fn restart_with_stale_map(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 41, ClusterSpec::quiet(4));
     let group = world.group_of("a");
-    world.with_stale_map_log(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
+    world.with_stale_map_log(4, async move |actor| {
+        actor.partitions.move_replica(group, 3, 4).await
+    });
     world.sim.crash(4);
     world.sim.start(4);
     world.audit_logs_for(4, 5 * SECOND);
@@ -51,7 +53,9 @@ fn map_from_another_host_removes_no_log() {
     let mut world = World::filled(Raft, 45, ClusterSpec::quiet(5));
     let group = world.group_of("a");
     world.move_partition("a", &[(3, 4)]);
-    world.with_stale_map_log(4, async move |actor| actor.partitions.move_replica(group, 4, 5).await);
+    world.with_stale_map_log(4, async move |actor| {
+        actor.partitions.move_replica(group, 4, 5).await
+    });
     world.sim.run_for(2 * SECOND);
     assert_eq!(world.map(4), world.map(1));
     assert!(world.sim.app(4).unwrap().host.groups().contains(&group));
@@ -72,9 +76,22 @@ fn rolling_restart(engine: TestEngine) -> Violations {
         world.run_ok_on(3, async |actor| actor.partitions.caught_up().await);
         for (group, _) in world.map(3).groups().skip(1) {
             let applied = |host| {
-                world.sim.app(host).unwrap().partitions.context().replica(group).unwrap().status().applied
+                world
+                    .sim
+                    .app(host)
+                    .unwrap()
+                    .partitions
+                    .context()
+                    .replica(group)
+                    .unwrap()
+                    .status()
+                    .applied
             };
-            assert!(applied(3) >= applied(1).min(applied(2)).prev(), "{}", world.state());
+            assert!(
+                applied(3) >= applied(1).min(applied(2)).prev(),
+                "{}",
+                world.state()
+            );
         }
         world.wipe(wiped);
         world.sim.run_for(5 * SECOND);
@@ -86,7 +103,14 @@ fn rolling_restart(engine: TestEngine) -> Violations {
 }
 
 fn rolling_wipe(engine: TestEngine) -> Violations {
-    let mut world = World::filled(engine, 43, ClusterSpec { slots: Some(3), ..ClusterSpec::busy(3) });
+    let mut world = World::filled(
+        engine,
+        43,
+        ClusterSpec {
+            slots: Some(3),
+            ..ClusterSpec::busy(3)
+        },
+    );
     for host in 1..=3 {
         world.wipe(host);
         world.sim.start(host);
@@ -96,7 +120,11 @@ fn rolling_wipe(engine: TestEngine) -> Violations {
 }
 
 fn new_id(engine: TestEngine) -> Violations {
-    let spec = ClusterSpec { first_hosts: 3, slots: Some(3), ..ClusterSpec::quiet(4) };
+    let spec = ClusterSpec {
+        first_hosts: 3,
+        slots: Some(3),
+        ..ClusterSpec::quiet(4)
+    };
     let mut world = World::filled(engine, 44, spec);
     let replace = async |actor: Actor| actor.partitions.replace_host(3, 4, "").await;
     let refused = world.on(1, replace);
@@ -107,7 +135,10 @@ fn new_id(engine: TestEngine) -> Violations {
     world.sim.crash(3);
     world.sim.run_for(5 * SECOND);
     (0..2).for_each(|_| world.run_ok_on(1, replace));
-    assert_eq!(world.map(1).placement(GroupId::ZERO).unwrap().hosts(), [1, 2, 4].map(NodeId));
+    assert_eq!(
+        world.map(1).placement(GroupId::ZERO).unwrap().hosts(),
+        [1, 2, 4].map(NodeId)
+    );
     world.sim.crash(1);
     world.sim.run_for(5 * SECOND);
     world.write_all(4);

@@ -22,7 +22,11 @@ fn import_step_with_lost_response_has_unknown_outcome() {
             };
             ready(Err::<(), _>(error))
         };
-        actor.partitions.router().retry(RetrySafety::Idempotent, attempt).await
+        actor
+            .partitions
+            .router()
+            .retry(RetrySafety::Idempotent, attempt)
+            .await
     });
     assert_eq!(outcome, Err(Error::unknown("no leader")));
 }
@@ -32,7 +36,12 @@ fn operation_refused_after_lost_response_has_unknown_outcome() {
     let mut world = World::filled(Raft, 1, ClusterSpec::quiet(3));
     let outcome = world.on(1, async |actor| {
         let mut attempts = actor.partitions.context().attempts(RetrySafety::Idempotent);
-        assert_eq!(attempts.is_over(Err(Error::unknown("the response was lost"))).await, Ok(false));
+        assert_eq!(
+            attempts
+                .is_over(Err(Error::unknown("the response was lost")))
+                .await,
+            Ok(false)
+        );
         attempts.is_over(Err(Error::refused("no such host"))).await
     });
     assert_eq!(outcome, Err(Error::unknown("no such host")));

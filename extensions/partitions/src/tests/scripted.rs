@@ -40,12 +40,19 @@ pub(super) use on_both_engines;
 fn split_of_partition_that_is_opening_waits_for_it() {
     for seed in 0..10 {
         let mut world = World::new(Raft, seed, ClusterSpec::quiet(3));
-        world.sim.set_network_faults(NetworkFaults { delay: MILLI..=50 * MILLI, ..NetworkFaults::RELIABLE });
+        world.sim.set_network_faults(NetworkFaults {
+            delay: MILLI..=50 * MILLI,
+            ..NetworkFaults::RELIABLE
+        });
         world.run_ok_on(1 + seed % 3, async |actor| {
             let context = actor.partitions.context();
-            let has_begun =
-                |map: &Map| map.stage(Map::FIRST_GROUP).is_some_and(|it| it != Stage::Bootstrapping);
-            context.map_where(context.after(60 * SECOND), has_begun).await?;
+            let has_begun = |map: &Map| {
+                map.stage(Map::FIRST_GROUP)
+                    .is_some_and(|it| it != Stage::Bootstrapping)
+            };
+            context
+                .map_where(context.after(60 * SECOND), has_begun)
+                .await?;
             actor.partitions.split("i").await
         });
     }
@@ -77,7 +84,9 @@ pub(super) fn old_map(engine: TestEngine) -> Violations {
     world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
     world.write_all(1);
     let (second, upper) = (world.map(1), world.group_of("i"));
-    world.run_ok_on(1, async move |actor| actor.partitions.move_replica(upper, 2, 4).await);
+    world.run_ok_on(1, async move |actor| {
+        actor.partitions.move_replica(upper, 2, 4).await
+    });
     world.sim.run_for(SECOND);
     let mut outcomes = Vec::new();
     for (host, old) in [(2, &first), (5, &first), (2, &second), (5, &second)] {
@@ -117,9 +126,17 @@ pub(super) fn lagging_member(engine: TestEngine) -> Violations {
     world.sim.crash(1);
     world.sim.run_for(5 * SECOND);
     world.write_all(3);
-    let lower = world.sim.app(3).unwrap().partitions.context().replica(world.group_of("a")).unwrap();
-    let served_span =
-        world.run_ok_on(3, async move |_| Ok(lower.read(|shard| shard.span().cloned()).await?));
+    let lower = world
+        .sim
+        .app(3)
+        .unwrap()
+        .partitions
+        .context()
+        .replica(world.group_of("a"))
+        .unwrap();
+    let served_span = world.run_ok_on(3, async move |_| {
+        Ok(lower.read(|shard| shard.span().cloned()).await?)
+    });
     assert_eq!(served_span.unwrap().to_string(), r#""".."i""#);
     world.finish()
 }
@@ -129,7 +146,9 @@ pub(super) fn idle_initial_member(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 19, ClusterSpec::quiet(3));
     let first = world.split_until(1, "i", Stage::Bootstrapping);
     let actor = world.sim.app(3).unwrap();
-    assert!(world.sim.run_until(SECOND, |_| actor.partitions.context().replica(first).is_some()));
+    assert!(world.sim.run_until(SECOND, |_| {
+        actor.partitions.context().replica(first).is_some()
+    }));
     drop(actor);
     world.on(3, async move |actor| actor.lose_log(first).await);
     let violations = world.finish();
@@ -140,11 +159,17 @@ pub(super) fn idle_initial_member(engine: TestEngine) -> Violations {
 /// Starts a split at `i`, and waits until the old group's leader has sealed the half. Returns the id of that leader.
 fn until_sealed(world: &mut World) -> u64 {
     (0..4).for_each(|_| world.write_all(1));
-    let (old, new_group) = (world.group_of("a"), world.split_until(1, "i", Stage::Opening));
+    let (old, new_group) = (
+        world.group_of("a"),
+        world.split_until(1, "i", Stage::Opening),
+    );
     let leader = world.leader_of(old);
     world.run_ok_on(leader, async move |actor| {
         let replica = actor.partitions.context().replica(old).unwrap();
-        while replica.read(move |shard| shard.sealed_to().is_none_or(|(to, _)| to != new_group)).await? {}
+        while replica
+            .read(move |shard| shard.sealed_to().is_none_or(|(to, _)| to != new_group))
+            .await?
+        {}
         Ok(())
     });
     leader
@@ -161,9 +186,19 @@ pub(super) fn power_loss_with_sealed_half(engine: TestEngine) -> Violations {
             replica.take_snapshot().await
         })
     });
-    world.sim.run_until(SECOND, |_| snapshots.iter().all(Task::is_over));
-    assert!(snapshots.iter().all(|snapshot| snapshot.take().unwrap().is_ok()));
-    assert_eq!(world.map(1).partitions().len(), 1, "the split is in progress");
+    world
+        .sim
+        .run_until(SECOND, |_| snapshots.iter().all(Task::is_over));
+    assert!(
+        snapshots
+            .iter()
+            .all(|snapshot| snapshot.take().unwrap().is_ok())
+    );
+    assert_eq!(
+        world.map(1).partitions().len(),
+        1,
+        "the split is in progress"
+    );
     (1..=3).for_each(|host| world.sim.crash(host));
     world.finish()
 }
@@ -173,9 +208,19 @@ pub(super) fn deposed_amid_a_split(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 5, ClusterSpec::busy(3));
     let (leader, old) = (until_sealed(&mut world), world.group_of("a"));
     world.run_ok_on(leader, async move |actor| {
-        Ok(actor.partitions.context().replica(old).unwrap().transfer_leadership(None).await?)
+        Ok(actor
+            .partitions
+            .context()
+            .replica(old)
+            .unwrap()
+            .transfer_leadership(None)
+            .await?)
     });
-    assert_eq!(world.map(leader).partitions().len(), 1, "the split is in progress");
+    assert_eq!(
+        world.map(leader).partitions().len(),
+        1,
+        "the split is in progress"
+    );
     world.sim.run_for(2 * SECOND);
     world.finish()
 }
@@ -183,7 +228,11 @@ pub(super) fn deposed_amid_a_split(engine: TestEngine) -> Violations {
 /// Duplicates every frame within seconds, finally across a restart of the receiver. Host 4 has no replica.
 pub(super) fn duplicates(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 6, ClusterSpec::quiet(4));
-    let doubling = NetworkFaults { doubled_one_in: 1, lateness_max: 10 * SECOND, ..NetworkFaults::RELIABLE };
+    let doubling = NetworkFaults {
+        doubled_one_in: 1,
+        lateness_max: 10 * SECOND,
+        ..NetworkFaults::RELIABLE
+    };
     world.run_ok_on(4, async |actor| actor.partitions.ready().await);
     world.sim.set_network_faults(doubling.clone());
     world.write_all(4);
@@ -206,13 +255,18 @@ pub(super) fn lost_response(engine: TestEngine) -> Violations {
     world.write_all(4);
     let leader = world.leader_of(world.group_of("a"));
     world.sim.cut(leader, 4);
-    let write = world.sim.spawn(4, async |actor, _| actor.write(keys(&["a"])).await);
+    let write = world
+        .sim
+        .spawn(4, async |actor, _| actor.write(keys(&["a"])).await);
     world.sim.run_for(100 * MILLI);
     world.sim.restart(leader);
     world.sim.heal();
     world.sim.run_until(20 * SECOND, |_| write.is_over());
     let (outcome, violations) = (write.take().unwrap(), world.finish());
-    assert!(matches!(outcome, Err(Error::OutcomeUnknown { .. })) || !violations.is_empty(), "{outcome:?}");
+    assert!(
+        matches!(outcome, Err(Error::OutcomeUnknown { .. })) || !violations.is_empty(),
+        "{outcome:?}"
+    );
     violations
 }
 
@@ -226,9 +280,14 @@ pub(super) fn away_and_back(engine: TestEngine) -> Violations {
         ..NetworkFaults::RELIABLE
     });
     for (from, to) in [(1, 4), (2, 1), (3, 2)] {
-        world.run_ok_on(4, async move |actor| actor.partitions.move_replica(group, from, to).await);
+        world.run_ok_on(4, async move |actor| {
+            actor.partitions.move_replica(group, from, to).await
+        });
     }
-    assert_eq!(world.map(4).placement(group).unwrap().to_string(), "on 1, 2, 4");
+    assert_eq!(
+        world.map(4).placement(group).unwrap().to_string(),
+        "on 1, 2, 4"
+    );
     world.finish()
 }
 
@@ -237,10 +296,15 @@ pub(super) fn last_copy(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 12, ClusterSpec::quiet(5));
     let group = world.group_of("a");
     for (from, to) in [(1, 4), (2, 5)] {
-        world.sim.spawn(3, async move |actor, _| actor.partitions.move_replica(group, from, to).await);
+        world.sim.spawn(3, async move |actor, _| {
+            actor.partitions.move_replica(group, from, to).await
+        });
     }
     let violations = world.finish();
-    assert_eq!(world.map(3).placement(group).unwrap().to_string(), "on 3, 4, 5");
+    assert_eq!(
+        world.map(3).placement(group).unwrap().to_string(),
+        "on 3, 4, 5"
+    );
     violations
 }
 
@@ -249,18 +313,43 @@ pub(super) fn last_copy(engine: TestEngine) -> Violations {
 pub(super) fn late_map() -> Violations {
     let mut world = World::filled(Raft, 13, ClusterSpec::quiet(4));
     let group = world.group_of("a");
-    world.run_ok_on(4, async move |actor| actor.partitions.move_replica(group, 3, 4).await);
+    world.run_ok_on(4, async move |actor| {
+        actor.partitions.move_replica(group, 3, 4).await
+    });
     world.run_ok_on(1, async move |Actor { partitions, .. }| {
-        partitions.context().replica(group).unwrap().transfer_leadership(Some(NodeId(1))).await?;
-        Ok(partitions.context().map_replica().transfer_leadership(Some(NodeId(3))).await?)
+        partitions
+            .context()
+            .replica(group)
+            .unwrap()
+            .transfer_leadership(Some(NodeId(1)))
+            .await?;
+        Ok(partitions
+            .context()
+            .map_replica()
+            .transfer_leadership(Some(NodeId(3)))
+            .await?)
     });
     world.sim.sever(3, 4);
-    world.run_ok_on(1, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
+    world.run_ok_on(1, async move |actor| {
+        actor.partitions.move_replica(group, 4, 3).await
+    });
     let map_without_host_4 = world.map(1);
-    world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 2, 4).await);
+    world.sim.spawn(1, async move |actor, _| {
+        actor.partitions.move_replica(group, 2, 4).await
+    });
     world.sim.run_for(2 * SECOND);
-    assert!(world.map(4).epoch() < map_without_host_4.epoch(), "{}", world.state());
-    world.on(4, async |actor| actor.partitions.context().latest.offer_as_own(map_without_host_4));
+    assert!(
+        world.map(4).epoch() < map_without_host_4.epoch(),
+        "{}",
+        world.state()
+    );
+    world.on(4, async |actor| {
+        actor
+            .partitions
+            .context()
+            .latest
+            .offer_as_own(map_without_host_4)
+    });
     world.sim.run_for(SECOND);
     world.sim.heal();
     world.audit_logs_for(4, 5 * SECOND);
@@ -276,9 +365,20 @@ pub(super) fn learner_without_its_log(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 14, ClusterSpec::quiet(4));
     let group = world.group_of("a");
     let leader = world.leader_of(group);
-    let replica = world.sim.app(leader).unwrap().partitions.context().replica(group).unwrap();
-    world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 3, 4).await);
-    assert!(world.sim.run_until(5 * SECOND, |_| replica.status().membership.store(NodeId(4)).is_some()));
+    let replica = world
+        .sim
+        .app(leader)
+        .unwrap()
+        .partitions
+        .context()
+        .replica(group)
+        .unwrap();
+    world.sim.spawn(1, async move |actor, _| {
+        actor.partitions.move_replica(group, 3, 4).await
+    });
+    assert!(world.sim.run_until(5 * SECOND, |_| {
+        replica.status().membership.store(NodeId(4)).is_some()
+    }));
     world.sim.isolate(4);
     world.on(4, async move |actor| actor.lose_log(group).await);
     world.sim.kill(4);
@@ -304,19 +404,36 @@ pub(super) fn reverted_move(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 9, ClusterSpec::quiet(4));
     let group = world.group_of("a");
     world.sim.crash(4);
-    world.sim.spawn(1, async move |actor, _| actor.partitions.move_replica(group, 3, 4).await);
+    world.sim.spawn(1, async move |actor, _| {
+        actor.partitions.move_replica(group, 3, 4).await
+    });
     world.sim.run_for(3 * SECOND);
-    assert_eq!(world.map(2).placement(group).unwrap().to_string(), "on 1, 2, 4 (joining: 4) (leaving: 3)");
+    assert_eq!(
+        world.map(2).placement(group).unwrap().to_string(),
+        "on 1, 2, 4 (joining: 4) (leaving: 3)"
+    );
     world.write_all(3);
-    world.run_ok_on(2, async move |actor| actor.partitions.move_replica(group, 4, 3).await);
-    assert_eq!(world.map(2).placement(group).unwrap().to_string(), "on 1, 2, 3");
+    world.run_ok_on(2, async move |actor| {
+        actor.partitions.move_replica(group, 4, 3).await
+    });
+    assert_eq!(
+        world.map(2).placement(group).unwrap().to_string(),
+        "on 1, 2, 3"
+    );
     world.finish()
 }
 
 /// Replaces a dead host that was also a voter of the map. Afterwards the cluster tolerates the loss of another host.
 pub(super) fn dead_host(engine: TestEngine) -> Violations {
-    let mut world =
-        World::filled(engine, 10, ClusterSpec { first_hosts: 3, slots: Some(3), ..ClusterSpec::quiet(4) });
+    let mut world = World::filled(
+        engine,
+        10,
+        ClusterSpec {
+            first_hosts: 3,
+            slots: Some(3),
+            ..ClusterSpec::quiet(4)
+        },
+    );
     world.sim.crash(1);
     world.sim.run_for(5 * SECOND);
     world.run_ok_on(2, async |Actor { partitions, .. }| {
@@ -336,20 +453,30 @@ fn requests_without_map_quorum_and_stale_reads_without_leader_succeed() {
     let mut world = World::filled(Raft, 11, ClusterSpec::quiet(5));
     let group = world.group_of("a");
     for (from, to) in [(1, 4), (2, 5)] {
-        world.run_ok_on(1, async move |actor| actor.partitions.move_replica(group, from, to).await);
+        world.run_ok_on(1, async move |actor| {
+            actor.partitions.move_replica(group, from, to).await
+        });
     }
     world.sim.run_for(SECOND);
     (1..=2).for_each(|host| world.sim.crash(host));
     world.sim.run_for(5 * SECOND);
     world.write_all(4);
-    assert!(world.on(4, async |actor| actor.partitions.split("i").await).is_err());
+    assert!(
+        world
+            .on(4, async |actor| actor.partitions.split("i").await)
+            .is_err()
+    );
     (3..=4).for_each(|host| world.sim.crash(host));
     world.sim.run_for(5 * SECOND);
-    let stale =
-        world.run_ok_on(5, async |actor| actor.partitions.query_stale(Lookup::Last("a".into())).await);
+    let stale = world.run_ok_on(5, async |actor| {
+        actor.partitions.query_stale(Lookup::Last("a".into())).await
+    });
     assert_eq!(stale.into_values().collect::<Vec<_>>(), [[16]]);
     let refused = world.on(5, async |actor| actor.read("a".into()).await);
-    assert!(matches!(refused, Err(Error::Unavailable { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, Err(Error::Unavailable { .. })),
+        "{refused:?}"
+    );
     assert_no_violation("Raft", world.finish());
 }
 
@@ -368,12 +495,23 @@ fn command_across_seal_before_map_update_fails_as_apart() {
     let outcome = world.on(leader, async |actor| actor.write(keys(&["h", "i"])).await);
     assert_eq!(outcome, Err(Error::Apart));
     world.run_ok_on(leader, async |actor| {
-        for keys in actor.partitions.group_by_partition(keys(&["h", "i"]), Key::as_ref).await? {
+        for keys in actor
+            .partitions
+            .group_by_partition(keys(&["h", "i"]), Key::as_ref)
+            .await?
+        {
             actor.write(keys).await?;
         }
         Ok(())
     });
-    assert!(world.map(leader).partition_of(b"i").unwrap().split.is_some());
+    assert!(
+        world
+            .map(leader)
+            .partition_of(b"i")
+            .unwrap()
+            .split
+            .is_some()
+    );
     assert_no_violation("Raft", world.finish());
 }
 
@@ -390,7 +528,9 @@ fn command_with_local_replica_sends_no_rpc() {
                 if is_routed {
                     partitions.propose(command).await?;
                 } else {
-                    let shard_command = command_bytes(&command).and_then(ShardCommand::decode).unwrap();
+                    let shard_command = command_bytes(&command)
+                        .and_then(ShardCommand::decode)
+                        .unwrap();
                     partitions
                         .context()
                         .replica(group)
@@ -415,16 +555,24 @@ const SPLIT_OPERATIONS: u64 = 40;
 /// that log. Returns the world, the new group, and whether the split was in progress when the old group's leader crashed.
 fn power_fails_amid_a_split(engine: TestEngine, seed: u64) -> (World, GroupId, bool) {
     let mut world = World::filled(engine, seed, ClusterSpec::quiet(3));
-    let stage = if seed.is_multiple_of(4) { Stage::Bootstrapping } else { Stage::Opening };
+    let stage = if seed.is_multiple_of(4) {
+        Stage::Bootstrapping
+    } else {
+        Stage::Opening
+    };
     let new_group = world.split_until(1, "i", stage);
     // Even seeds crash all hosts, odd seeds only the leader.
     let leader = world.leader_of(world.group_of("a"));
     for host in (1..=3).filter(|host| seed.is_multiple_of(2) || *host == leader) {
-        world.sim.crash_amid_writes(host, seed * 7 % SPLIT_OPERATIONS);
+        world
+            .sim
+            .crash_amid_writes(host, seed * 7 % SPLIT_OPERATIONS);
     }
     let mut was_in_progress = true;
     world.sim.run_until(SECOND, |sim| {
-        let Some(actor) = sim.app(leader) else { return true };
+        let Some(actor) = sim.app(leader) else {
+            return true;
+        };
         was_in_progress = actor.partitions.map().partitions().len() == 1;
         false
     });
@@ -447,14 +595,25 @@ pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
             assert_no_violation(format_args!("seed {seed}"), world.finish());
             assert_eq!(world.map(1).partitions().len(), 2, "seed {seed}");
             interrupted += usize::from(was_in_progress);
-            voters += world.history().voters_restarted.iter().filter(|group| **group == new_group).count();
+            voters += world
+                .history()
+                .voters_restarted
+                .iter()
+                .filter(|group| **group == new_group)
+                .count();
         }
     }
     println!(
         "{interrupted} splits were interrupted, {voters} replicas of new groups were checked for their votes"
     );
-    assert!(interrupted >= seeds.clone().count(), "the power has mostly failed too late");
-    assert!(voters >= seeds.count(), "the power has mostly failed before the first vote");
+    assert!(
+        interrupted >= seeds.clone().count(),
+        "the power has mostly failed too late"
+    );
+    assert!(
+        voters >= seeds.count(),
+        "the power has mostly failed before the first vote"
+    );
 }
 
 #[test]
@@ -465,8 +624,15 @@ fn split_power_loss_at_any_point_loses_nothing() {
 #[test]
 #[ignore = "takes long"]
 fn hundreds_of_partitions_bootstrap_and_rebalance() {
-    let mut world =
-        World::new(Raft, 18, ClusterSpec { first_hosts: 3, slots: Some(200), ..ClusterSpec::quiet(4) });
+    let mut world = World::new(
+        Raft,
+        18,
+        ClusterSpec {
+            first_hosts: 3,
+            slots: Some(200),
+            ..ClusterSpec::quiet(4)
+        },
+    );
     world.run_ok_on(1, async |actor| actor.partitions.ready().await);
     world.write_all(1);
     world.run_ok_on(1, async |Actor { partitions, .. }| {

@@ -29,10 +29,18 @@ async fn retry<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
 impl Cluster {
     fn new() -> Self {
         let network = TcpNetwork::new(1..=5);
-        let addresses = (1..=5).map(|id| (id, network.address(id).to_string())).collect();
+        let addresses = (1..=5)
+            .map(|id| (id, network.address(id).to_string()))
+            .collect();
         let config = NodeConfig::default().request_deadline(Duration::from_secs(2));
-        let setup = ClusterSetup::new("table", 1..=3).config(config).for_hosts_on_files();
-        Self { setup, addresses, running: BTreeMap::new() }
+        let setup = ClusterSetup::new("table", 1..=3)
+            .config(config)
+            .for_hosts_on_files();
+        Self {
+            setup,
+            addresses,
+            running: BTreeMap::new(),
+        }
     }
 
     async fn filled() -> Self {
@@ -47,9 +55,16 @@ impl Cluster {
 
     /// Starts a host that is configured with the addresses of `peers`.
     async fn start_host(&self, id: u64, peers: &[u64]) -> Host<Raft> {
-        let peers: BTreeMap<u64, String> =
-            peers.iter().chain([&id]).map(|it| (*it, self.addresses[it].clone())).collect();
-        self.setup.host_builder(id).transport(Tcp::bind(id, &peers).await.unwrap()).start().unwrap()
+        let peers: BTreeMap<u64, String> = peers
+            .iter()
+            .chain([&id])
+            .map(|it| (*it, self.addresses[it].clone()))
+            .collect();
+        self.setup
+            .host_builder(id)
+            .transport(Tcp::bind(id, &peers).await.unwrap())
+            .start()
+            .unwrap()
     }
 
     async fn start(&mut self, id: u64, peers: &[u64]) {
@@ -59,7 +74,11 @@ impl Cluster {
                 .request_deadline(Duration::from_secs(5))
                 .change_deadline(Duration::from_secs(15)),
         );
-        let partitions = if id > 3 { builder.join() } else { builder.hosts(1..=3).by_range(["i"]) };
+        let partitions = if id > 3 {
+            builder.join()
+        } else {
+            builder.hosts(1..=3).by_range(["i"])
+        };
         self.running.insert(id, (host, partitions.start().unwrap()));
     }
 
@@ -85,8 +104,18 @@ impl Cluster {
     }
 
     async fn write(&self, id: u64, value: u64) {
-        retry(async || self.on(id).propose(Append(all_keys().take(8).collect(), value)).await).await;
-        retry(async || self.on(id).propose(Append(all_keys().skip(8).collect(), value)).await).await;
+        retry(async || {
+            self.on(id)
+                .propose(Append(all_keys().take(8).collect(), value))
+                .await
+        })
+        .await;
+        retry(async || {
+            self.on(id)
+                .propose(Append(all_keys().skip(8).collect(), value))
+                .await
+        })
+        .await;
     }
 
     async fn assert_last_value(&self, id: u64, value: u64) {
@@ -101,17 +130,35 @@ impl Cluster {
     /// Replaces the stopped host `old` by `new`, which knows only the host `id`.
     async fn replace(&mut self, id: u64, old: u64, new: u64) {
         self.start(new, &[id]).await;
-        retry(async || self.on(id).replace_host(old, new, &self.addresses[&new]).await).await;
+        retry(async || {
+            self.on(id)
+                .replace_host(old, new, &self.addresses[&new])
+                .await
+        })
+        .await;
     }
 }
 
 #[tokio::test]
 async fn empty_disk_at_old_address_returns_with_old_or_new_id() {
     let mut cluster = Cluster::filled().await;
-    let recorded_address =
-        async || cluster.on(2).context().map_replica().status().membership.address(NodeId(1)).is_some();
+    let recorded_address = async || {
+        cluster
+            .on(2)
+            .context()
+            .map_replica()
+            .status()
+            .membership
+            .address(NodeId(1))
+            .is_some()
+    };
     eventually("the address of host 1", recorded_address).await;
-    let taken = cluster.on(2).add_host(5, &cluster.addresses[&1]).await.unwrap_err().to_string();
+    let taken = cluster
+        .on(2)
+        .add_host(5, &cluster.addresses[&1])
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(taken.starts_with("host 1 is at"), "{taken}");
     cluster.wipe(3).await;
     cluster.start(3, &[1, 2]).await;
@@ -134,7 +181,14 @@ async fn absent_host_finds_peers_that_replaced_its_peers() {
         let partitions = cluster.on(old);
         retry(async || partitions.add_host(new, &cluster.addresses[&new]).await).await;
         for (group, _) in partitions.map().groups() {
-            let has_moved = || !partitions.map().placement(group).unwrap().hosts().contains(&NodeId(old));
+            let has_moved = || {
+                !partitions
+                    .map()
+                    .placement(group)
+                    .unwrap()
+                    .hosts()
+                    .contains(&NodeId(old))
+            };
             retry(async || {
                 if has_moved() {
                     partitions.settled().await
@@ -163,7 +217,13 @@ async fn last_host_recovers_and_removed_hosts_never_serve_again() {
         cluster.stop(id).await;
     }
     cluster.start(3, &[1, 2]).await;
-    retry(async || cluster.on(3).unsafe_recover(&cluster.on(3).plan_recovery([1, 2]).await?).await).await;
+    retry(async || {
+        cluster
+            .on(3)
+            .unsafe_recover(&cluster.on(3).plan_recovery([1, 2]).await?)
+            .await
+    })
+    .await;
     cluster.assert_last_value(3, 1).await;
     cluster.replace(3, 1, 4).await;
     cluster.replace(3, 2, 5).await;
@@ -194,32 +254,71 @@ async fn absent_member_finds_new_members(group: u32) {
     let start = async |cluster: &Cluster, id: u64, peers: &[u64]| {
         let host = cluster.start_host(id, peers).await;
         let builder = host.group(group, 1..=3, Table::default());
-        (host.clone(), if id > 3 { builder.join() } else { builder }.start().unwrap())
+        (
+            host.clone(),
+            if id > 3 { builder.join() } else { builder }
+                .start()
+                .unwrap(),
+        )
     };
     for id in 1..=5 {
-        members.insert(id, start(&cluster, id, if id > 3 { &[1, 2, 3, 4, 5] } else { &[1, 2, 3] }).await);
+        members.insert(
+            id,
+            start(
+                &cluster,
+                id,
+                if id > 3 { &[1, 2, 3, 4, 5] } else { &[1, 2, 3] },
+            )
+            .await,
+        );
     }
-    retry(async || Ok(members[&3].1.propose(Append(all_keys().collect(), 1)).await?)).await;
+    retry(async || {
+        Ok(members[&3]
+            .1
+            .propose(Append(all_keys().collect(), 1))
+            .await?)
+    })
+    .await;
     members.remove(&3).unwrap().0.shutdown().await;
     let mut voters = Membership::of_voters([3, 4, 5].map(NodeId)).unwrap();
     for id in 4..=5 {
-        voters = voters.with_address(NodeId(id), &cluster.addresses[&id]).unwrap();
+        voters = voters
+            .with_address(NodeId(id), &cluster.addresses[&id])
+            .unwrap();
     }
     retry(async || {
-        Ok(members[&1].1.change_membership(voters.clone()).await.or_else(|error| {
-            members[&4].1.status().membership.has_same_members(&voters).then_some(()).ok_or(error)
-        })?)
+        Ok(members[&1]
+            .1
+            .change_membership(voters.clone())
+            .await
+            .or_else(|error| {
+                members[&4]
+                    .1
+                    .status()
+                    .membership
+                    .has_same_members(&voters)
+                    .then_some(())
+                    .ok_or(error)
+            })?)
     })
     .await;
     for id in 1..=2 {
         members.remove(&id).unwrap().0.shutdown().await;
     }
     let (_host, absent) = start(&cluster, 3, &[1, 2]).await;
-    assert!(retry(async || Ok(absent.members().await?)).await.has_same_members(&voters));
+    assert!(
+        retry(async || Ok(absent.members().await?))
+            .await
+            .has_same_members(&voters)
+    );
 }
 
 #[tokio::test]
 #[ignore = "takes long"]
 async fn absent_member_of_plain_group_finds_new_members() {
-    futures::future::join(absent_member_finds_new_members(0), absent_member_finds_new_members(7)).await;
+    futures::future::join(
+        absent_member_finds_new_members(0),
+        absent_member_finds_new_members(7),
+    )
+    .await;
 }

@@ -41,14 +41,21 @@ impl StateMachine for Table {
     type Response = usize;
 
     fn apply(&mut self, _: ApplyContext, Append(keys, value): Append) -> usize {
-        let position = keys.first().and_then(|key| self.0.get(key)).map_or(0, Vec::len);
-        keys.into_iter().for_each(|key| self.0.entry(key).or_default().push(value));
+        let position = keys
+            .first()
+            .and_then(|key| self.0.get(key))
+            .map_or(0, Vec::len);
+        keys.into_iter()
+            .for_each(|key| self.0.entry(key).or_default().push(value));
         position
     }
 
     /// Returns a timer for the first key whose last value is [`DUE`].
     fn next_timer(&self) -> Option<(LogTime, Append)> {
-        let (key, _) = self.0.iter().find(|(_, values)| values.last() == Some(&DUE))?;
+        let (key, _) = self
+            .0
+            .iter()
+            .find(|(_, values)| values.last() == Some(&DUE))?;
         Some((LogTime::ZERO, Append(vec![key.clone()], 0)))
     }
 
@@ -71,8 +78,12 @@ impl Queryable for Table {
                 last.map(|last| (key, vec![*last])).into_iter().collect()
             }
             Lookup::Rows(range) => {
-                let rows = self.0.iter().filter(|(key, _)| range.contains(key.as_ref()));
-                rows.map(|(key, values)| (key.clone(), values.clone())).collect()
+                let rows = self
+                    .0
+                    .iter()
+                    .filter(|(key, _)| range.contains(key.as_ref()));
+                rows.map(|(key, values)| (key.clone(), values.clone()))
+                    .collect()
             }
         }
     }
@@ -95,11 +106,20 @@ impl Partition for Table {
     }
 
     fn size_bytes(&self) -> Option<u64> {
-        REPORTS_SIZE.get().then(|| self.0.values().map(|values| values.len() as u64 * VALUE_BYTES).sum())
+        REPORTS_SIZE.get().then(|| {
+            self.0
+                .values()
+                .map(|values| values.len() as u64 * VALUE_BYTES)
+                .sum()
+        })
     }
 
     fn split_key(&self) -> Option<Key> {
-        self.0.keys().nth(self.0.len() / 2).filter(|_| self.0.len() > 1).cloned()
+        self.0
+            .keys()
+            .nth(self.0.len() / 2)
+            .filter(|_| self.0.len() > 1)
+            .cloned()
     }
 
     fn split_off(&mut self, at: &[u8]) -> Self {

@@ -6,8 +6,8 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use consensus_api::{
-    Batch, DiskSpace, GroupId, GroupStorage, Identity, LogRemoval, LogStorage, NodeId, Op, Recovered,
-    RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
+    Batch, DiskSpace, GroupId, GroupStorage, Identity, LogRemoval, LogStorage, NodeId, Op,
+    Recovered, RecoveredGroups, SnapshotStorage, StorageError, WriteSeq,
 };
 
 use super::properties::{History, VOTES};
@@ -57,14 +57,29 @@ impl<S: GroupStorage> GroupStorage for VoteChecker<S> {
 
     /// Removes a log. Only a replica that the map has unassigned may lose its votes.
     fn remove(&mut self, group: GroupId) -> LogRemoval {
-        let map = self.map.get().map(|latest| latest.get()).unwrap_or_default();
-        if !map.placement(group).is_some_and(|placement| placement.is_settled_on(self.host)) {
-            self.history.lock().unwrap().votes_by_replica.remove(&(self.host, group));
+        let map = self
+            .map
+            .get()
+            .map(|latest| latest.get())
+            .unwrap_or_default();
+        if !map
+            .placement(group)
+            .is_some_and(|placement| placement.is_settled_on(self.host))
+        {
+            self.history
+                .lock()
+                .unwrap()
+                .votes_by_replica
+                .remove(&(self.host, group));
         }
         self.storage.remove(group)
     }
 
-    fn poll_work(&mut self, cx: &mut Context<'_>, overdue: &mut Vec<GroupId>) -> Result<(), StorageError> {
+    fn poll_work(
+        &mut self,
+        cx: &mut Context<'_>,
+        overdue: &mut Vec<GroupId>,
+    ) -> Result<(), StorageError> {
         self.storage.poll_work(cx, overdue)
     }
 }
@@ -85,12 +100,22 @@ impl<L: LogStorage> LogStorage for CheckedLog<L> {
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         let recovered = self.log.attach(identity)?;
         let (found, mut history) = (&recovered.outline.hard_state, self.history.lock().unwrap());
-        let votes = Votes { durable: found.clone(), written: VecDeque::new() };
-        if let Some(before) =
-            history.votes_by_replica.insert(self.replica, votes).filter(|it| it.durable.is_some())
+        let votes = Votes {
+            durable: found.clone(),
+            written: VecDeque::new(),
+        };
+        if let Some(before) = history
+            .votes_by_replica
+            .insert(self.replica, votes)
+            .filter(|it| it.durable.is_some())
         {
             history.voters_restarted.push(self.replica.1);
-            if *found != before.durable && before.written.iter().all(|(_, it)| Some(it) != found.as_ref()) {
+            if *found != before.durable
+                && before
+                    .written
+                    .iter()
+                    .all(|(_, it)| Some(it) != found.as_ref())
+            {
                 history.record_violation(
                     VOTES,
                     format!("{:?} starts with {found:?} after {before:?}", self.replica),
@@ -104,7 +129,11 @@ impl<L: LogStorage> LogStorage for CheckedLog<L> {
         for op in batch.ops() {
             if let Op::HardState(bytes) = op {
                 let votes_by_replica = &mut self.history.lock().unwrap().votes_by_replica;
-                votes_by_replica.entry(self.replica).or_default().written.push_back((seq, bytes.clone()));
+                votes_by_replica
+                    .entry(self.replica)
+                    .or_default()
+                    .written
+                    .push_back((seq, bytes.clone()));
             }
         }
         self.log.submit(seq, batch)
@@ -113,7 +142,12 @@ impl<L: LogStorage> LogStorage for CheckedLog<L> {
     fn poll_durable(&mut self, cx: &mut Context<'_>) -> Poll<Result<WriteSeq, StorageError>> {
         let polled = self.log.poll_durable(cx);
         if let Poll::Ready(Ok(durable)) = &polled
-            && let Some(votes) = self.history.lock().unwrap().votes_by_replica.get_mut(&self.replica)
+            && let Some(votes) = self
+                .history
+                .lock()
+                .unwrap()
+                .votes_by_replica
+                .get_mut(&self.replica)
         {
             while votes.written.front().is_some_and(|(seq, _)| seq <= durable) {
                 votes.durable = votes.written.pop_front().map(|(_, bytes)| bytes);

@@ -18,7 +18,9 @@ use super::nemesis::{FaultKinds, FaultState, Nemesis};
 use super::properties::{CONVERGES, History, Property};
 use super::table::{Lookup, Rows, Table};
 use crate::map::placement::Stage;
-use crate::{Error, Key, Map, Partition, Partitions, PartitionsBuilder, PartitionsConfig, PlannerConfig};
+use crate::{
+    Error, Key, Map, Partition, Partitions, PartitionsBuilder, PartitionsConfig, PlannerConfig,
+};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 /// Timeout for convergence. Longer than the interval of membership audits plus the timeouts that follow an audit.
@@ -68,7 +70,10 @@ impl ClusterSpec {
     }
 
     pub(crate) const fn busy(hosts: u64) -> Self {
-        Self { has_clients: true, ..Self::quiet(hosts) }
+        Self {
+            has_clients: true,
+            ..Self::quiet(hosts)
+        }
     }
 
     /// Describes the partitions of `host`.
@@ -76,7 +81,9 @@ impl ClusterSpec {
         let config = PartitionsConfig::default().planner((self.planner)(PlannerConfig::default()));
         // Small chunks make a split take many steps.
         let config = config.piece_bytes_max(8).inflight_pieces_max(2);
-        let mut builder = Partitions::open(host).hosts(1..=self.first_hosts).config(config);
+        let mut builder = Partitions::open(host)
+            .hosts(1..=self.first_hosts)
+            .config(config);
         if !self.zones.is_empty() {
             builder = builder.zones((1_u64..).zip(self.zones.chars()));
         }
@@ -90,7 +97,9 @@ impl ClusterSpec {
 
 /// Returns the options of all groups. Short logs make a lagging replica need a snapshot.
 pub(crate) fn short_logs() -> NodeConfig {
-    NodeConfig::default().snapshot_every_entries(12).keep_bytes(0)
+    NodeConfig::default()
+        .snapshot_every_entries(12)
+        .keep_bytes(0)
 }
 
 /// A simulated cluster with its recorded history. `S` is the state of a partition.
@@ -131,7 +140,11 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
             let fault_state = fault_state.clone();
             move |boot| program(boot, history.clone(), fault_state.clone())
         });
-        Self { sim, fault_state, history }
+        Self {
+            sim,
+            fault_state,
+            history,
+        }
     }
 
     pub(crate) fn history(&self) -> MutexGuard<'_, History> {
@@ -139,11 +152,18 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
     }
 
     pub(crate) fn map(&self, host: u64) -> Arc<Map> {
-        self.sim.app(host).map(|actor| actor.partitions.map()).unwrap_or_default()
+        self.sim
+            .app(host)
+            .map(|actor| actor.partitions.map())
+            .unwrap_or_default()
     }
 
     /// Runs `work` on a host, and fails the test if the host is down.
-    pub(crate) fn on<T, F>(&mut self, host: u64, work: impl FnOnce(Actor<S>) -> F + Send + 'static) -> T
+    pub(crate) fn on<T, F>(
+        &mut self,
+        host: u64,
+        work: impl FnOnce(Actor<S>) -> F + Send + 'static,
+    ) -> T
     where
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
@@ -162,7 +182,8 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        self.on(host, work).unwrap_or_else(|error| self.sim.fail(format!("{error}\n{}", self.state())))
+        self.on(host, work)
+            .unwrap_or_else(|error| self.sim.fail(format!("{error}\n{}", self.state())))
     }
 
     /// Runs the [`Nemesis`] for `duration`, with a fault each second on average. Calls `meanwhile`
@@ -172,7 +193,8 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
         duration: Duration,
         meanwhile: impl FnMut(&mut Simulation<Actor<S>>),
     ) -> FaultKinds {
-        Nemesis::new(&mut self.sim, self.fault_state.clone()).inject_faults(SECOND, duration, meanwhile)
+        Nemesis::new(&mut self.sim, self.fault_state.clone())
+            .inject_faults(SECOND, duration, meanwhile)
     }
 
     /// Stops all faults and clients, and waits until `divergence` describes no difference between
@@ -182,9 +204,12 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
         self.sim.stop_faults();
         // Lets the requests in flight complete.
         self.sim.run_for(3 * SECOND);
-        if let Err(divergence) = self.retry_for(TIMEOUT, |world| divergence(world).map_or(Ok(()), Err)) {
+        if let Err(divergence) =
+            self.retry_for(TIMEOUT, |world| divergence(world).map_or(Ok(()), Err))
+        {
             let state = self.state();
-            self.history().record_violation(CONVERGES, format!("{divergence}\n{state}"));
+            self.history()
+                .record_violation(CONVERGES, format!("{divergence}\n{state}"));
         }
     }
 
@@ -192,7 +217,9 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
     pub(crate) fn check_history(&mut self, host: u64) -> Violations {
         match self.on(host, async |actor| actor.scan().await) {
             Ok(rows) => self.history().check_once(&rows),
-            Err(error) => self.history().record_violation(CONVERGES, format!("the last scan fails: {error}")),
+            Err(error) => self
+                .history()
+                .record_violation(CONVERGES, format!("the last scan fails: {error}")),
         }
         self.history().check_linearizable();
         self.history().violations()
@@ -201,18 +228,35 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
     /// Describes the maps and replicas of all hosts, for a failure message.
     pub(crate) fn state(&self) -> String {
         let mut state = String::new();
-        for actor in self.sim.nodes().into_iter().filter_map(|host| self.sim.app(host)) {
+        for actor in self
+            .sim
+            .nodes()
+            .into_iter()
+            .filter_map(|host| self.sim.app(host))
+        {
             let (context, map) = (actor.partitions.context(), actor.partitions.map());
-            writeln!(state, "host {}, synced {}: {map}", context.id, context.is_synced()).unwrap();
-            let replicas =
-                map.groups().filter_map(|(group, _)| Some((group, context.replica(group)?.status())));
-            for (group, status) in
-                [(GroupId::ZERO, context.map_replica().status())].into_iter().chain(replicas)
+            writeln!(
+                state,
+                "host {}, synced {}: {map}",
+                context.id,
+                context.is_synced()
+            )
+            .unwrap();
+            let replicas = map
+                .groups()
+                .filter_map(|(group, _)| Some((group, context.replica(group)?.status())));
+            for (group, status) in [(GroupId::ZERO, context.map_replica().status())]
+                .into_iter()
+                .chain(replicas)
             {
                 let (members, warnings) = (&status.membership, &status.notes);
                 let members = (members.voters(), members.outgoing(), members.learners());
-                writeln!(state, "  group {group}: {status}; {members:?} {:?} {warnings:?}", status.stopped)
-                    .unwrap();
+                writeln!(
+                    state,
+                    "  group {group}: {status}; {members:?} {:?} {warnings:?}",
+                    status.stopped
+                )
+                .unwrap();
             }
         }
         state
@@ -221,28 +265,36 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
 
 impl World {
     pub(crate) fn new(engine: TestEngine, seed: u64, spec: ClusterSpec) -> Self {
-        Self::with_program(seed, spec.hosts, move |boot, history, fault_state| async move {
-            let groups = (spec.group_config)(boot.process.id(), short_logs());
-            let actor = match engine {
-                TestEngine::Raft => {
-                    Actor::start::<Raft>(boot, history, fault_state, groups, |host| spec.partitions(host))
+        Self::with_program(
+            seed,
+            spec.hosts,
+            move |boot, history, fault_state| async move {
+                let groups = (spec.group_config)(boot.process.id(), short_logs());
+                let actor = match engine {
+                    TestEngine::Raft => {
+                        Actor::start::<Raft>(boot, history, fault_state, groups, |host| {
+                            spec.partitions(host)
+                        })
                         .await?
+                    }
+                    TestEngine::MultiPaxos => {
+                        // The window is small, because each membership change fills the window.
+                        let options = MultiPaxosConfig::default().window_entries_max(8);
+                        let open = |host: &Host<(), MultiPaxos>| {
+                            spec.partitions(host).engine_options(options)
+                        };
+                        Actor::start(boot, history, fault_state, groups, open).await?
+                    }
+                };
+                if spec.has_clients {
+                    tokio::spawn(actor.clone().run_client());
                 }
-                TestEngine::MultiPaxos => {
-                    // The window is small, because each membership change fills the window.
-                    let options = MultiPaxosConfig::default().window_entries_max(8);
-                    let open = |host: &Host<(), MultiPaxos>| spec.partitions(host).engine_options(options);
-                    Actor::start(boot, history, fault_state, groups, open).await?
+                if spec.has_operators {
+                    tokio::spawn(actor.clone().run_operator(spec.hosts));
                 }
-            };
-            if spec.has_clients {
-                tokio::spawn(actor.clone().run_client());
-            }
-            if spec.has_operators {
-                tokio::spawn(actor.clone().run_operator(spec.hosts));
-            }
-            Ok(actor)
-        })
+                Ok(actor)
+            },
+        )
     }
 
     /// Returns a world whose partitions serve, with a value at each key.
@@ -253,7 +305,12 @@ impl World {
     }
 
     pub(crate) fn newest_map(&self) -> Arc<Map> {
-        self.sim.nodes().into_iter().map(|host| self.map(host.0)).max_by_key(|map| map.epoch()).unwrap()
+        self.sim
+            .nodes()
+            .into_iter()
+            .map(|host| self.map(host.0))
+            .max_by_key(|map| map.epoch())
+            .unwrap()
     }
 
     pub(crate) fn group_of(&self, key: &str) -> GroupId {
@@ -262,12 +319,15 @@ impl World {
 
     pub(crate) fn leader_of(&mut self, group: GroupId) -> u64 {
         let leader = |sim: &Simulation<Actor>| {
-            sim.nodes()
-                .into_iter()
-                .find(|host| sim.app(*host).is_some_and(|it| it.partitions.context().leads(group)))
+            sim.nodes().into_iter().find(|host| {
+                sim.app(*host)
+                    .is_some_and(|it| it.partitions.context().leads(group))
+            })
         };
         self.sim.run_until(TIMEOUT, |sim| leader(sim).is_some());
-        leader(&self.sim).unwrap_or_else(|| self.sim.fail(format!("group {group} has no leader"))).0
+        leader(&self.sim)
+            .unwrap_or_else(|| self.sim.fail(format!("group {group} has no leader")))
+            .0
     }
 
     pub(crate) fn write_all(&mut self, host: u64) {
@@ -282,7 +342,8 @@ impl World {
     /// Starts a split, and waits until some host's map shows the new group at `stage`. Returns the new group.
     pub(crate) fn split_until(&mut self, host: u64, at: &str, stage: Stage) -> GroupId {
         let key = Key::from(at);
-        self.sim.spawn(host, async |actor, _| actor.partitions.split(key).await);
+        self.sim
+            .spawn(host, async |actor, _| actor.partitions.split(key).await);
         let new_group = |sim: &Simulation<Actor>| {
             sim.nodes().into_iter().find_map(|host| {
                 let map = sim.app(host)?.partitions.map();
@@ -291,8 +352,10 @@ impl World {
             })
         };
         self.sim.run_until(TIMEOUT, |sim| new_group(sim).is_some());
-        new_group(&self.sim)
-            .unwrap_or_else(|| self.sim.fail(format!("the split does not begin\n{}", self.state())))
+        new_group(&self.sim).unwrap_or_else(|| {
+            self.sim
+                .fail(format!("the split does not begin\n{}", self.state()))
+        })
     }
 
     /// Stops all faults, waits until all changes are complete, and checks all properties.
@@ -312,27 +375,44 @@ impl World {
             return Some("the map has not settled".to_owned());
         }
         map.hosts().find_map(|host| {
-            let Some(actor) = self.sim.app(host) else { return Some(format!("host {host} is down")) };
+            let Some(actor) = self.sim.app(host) else {
+                return Some(format!("host {host} is down"));
+            };
             let context = actor.partitions.context();
-            let assigned =
-                map.groups().filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(host));
+            let assigned = map
+                .groups()
+                .filter(|(group, it)| *group == GroupId::ZERO || it.has_replica_on(host));
             let assigned: Vec<GroupId> = assigned.map(|(group, _)| group).collect();
             // The map has a log of its own, and after recoveries also the logs of its last two generations.
-            let (logs, of_map): (Vec<_>, Vec<_>) =
-                actor.host.groups().into_iter().partition(|it| Map::is_partition_id(*it));
+            let (logs, of_map): (Vec<_>, Vec<_>) = actor
+                .host
+                .groups()
+                .into_iter()
+                .partition(|it| Map::is_partition_id(*it));
             let of_map_max = 1 + map.generation().min(2) as usize;
             if actor.partitions.map() != map || logs != assigned[1..] || of_map.len() > of_map_max {
-                return Some(format!("host {host} has an old map, or the logs {:?}", actor.host.groups()));
+                return Some(format!(
+                    "host {host} has an old map, or the logs {:?}",
+                    actor.host.groups()
+                ));
             }
             let differs = assigned.into_iter().find(|group| {
-                let status = context
-                    .replica(*group)
-                    .map_or_else(|| context.map_replica().status(), |replica| replica.status());
+                let status = context.replica(*group).map_or_else(
+                    || context.map_replica().status(),
+                    |replica| replica.status(),
+                );
                 let (members, voters) = (status.membership, map.placement(*group).unwrap().hosts());
-                let count = if *group == GroupId::ZERO { map.hosts().count() } else { voters.len() };
-                status.leader.is_none() || members.voters() != voters || members.members().count() != count
+                let count = if *group == GroupId::ZERO {
+                    map.hosts().count()
+                } else {
+                    voters.len()
+                };
+                status.leader.is_none()
+                    || members.voters() != voters
+                    || members.members().count() != count
             });
-            differs.map(|group| format!("group {group} has no leader or other members on host {host}"))
+            differs
+                .map(|group| format!("group {group} has no leader or other members on host {host}"))
         })
     }
 }

@@ -12,14 +12,18 @@ use sha2::{Digest, Sha256};
 use tokio::runtime::Runtime;
 
 use super::{
-    FakeNode, any_port, connection, fake_node, leader, leader_without_node_3, open, stopped, without_leader,
+    FakeNode, any_port, connection, fake_node, leader, leader_without_node_3, open, stopped,
+    without_leader,
 };
 use crate::respond::{PAGE, PAGE_POLICY};
 use crate::{PagePassword, StatusPageConfig};
 
 /// Returns the text between the first `from` and the next `to`.
 fn between<'a>(text: &'a str, from: &str, to: &str) -> &'a str {
-    text.split_once(from).and_then(|(_, rest)| rest.split_once(to)).expect("the text has both delimiters").0
+    text.split_once(from)
+        .and_then(|(_, rest)| rest.split_once(to))
+        .expect("the text has both delimiters")
+        .0
 }
 
 #[test]
@@ -28,7 +32,10 @@ fn csp_hashes_match_inline_style_and_script() {
         let content = between(PAGE, &format!("<{kind}>"), &format!("</{kind}>"));
         let policy_hash = between(PAGE_POLICY, &format!("{kind}-src 'sha256-"), "'");
         let hash = STANDARD.encode(Sha256::digest(content));
-        assert_eq!(policy_hash, hash, "<{kind}> has changed; update its hash in PAGE_POLICY");
+        assert_eq!(
+            policy_hash, hash,
+            "<{kind}> has changed; update its hash in PAGE_POLICY"
+        );
     }
     let forbidden = [
         "src=",
@@ -58,8 +65,17 @@ fn with_markup() -> FakeNode {
     connections[0].address = MARKUP.into();
     let members = Membership::of_voters([1, 2, 3].map(NodeId)).unwrap();
     let membership = members.with_address(NodeId(3), MARKUP).unwrap();
-    let status = Status { connections, membership, notes: vec![MARKUP.to_owned()], ..leader() };
-    FakeNode { cluster: MARKUP, status: status.into(), completes_reads: true }
+    let status = Status {
+        connections,
+        membership,
+        notes: vec![MARKUP.to_owned()],
+        ..leader()
+    };
+    FakeNode {
+        cluster: MARKUP,
+        status: status.into(),
+        completes_reads: true,
+    }
 }
 
 /// JavaScript that lists the texts whose contrast with their background is below WCAG 2 level AA for small text.
@@ -88,16 +104,26 @@ const FITS: &str = "document.documentElement.scrollWidth <= innerWidth";
 
 #[test]
 fn page_renders_each_state_in_light_dark_and_phone_layouts() {
-    let Some(mut browser) = Browser::start("page_renders_each_state_in_light_dark_and_phone_layouts") else {
+    let Some(mut browser) =
+        Browser::start("page_renders_each_state_in_light_dark_and_phone_layouts")
+    else {
         return;
     };
     let runtime = Runtime::new().unwrap();
-    let follower =
-        Status { node: NodeId(2), role: consensus_api::Role::Follower, peers: Vec::new(), ..leader() };
+    let follower = Status {
+        node: NodeId(2),
+        role: consensus_api::Role::Follower,
+        peers: Vec::new(),
+        ..leader()
+    };
     let states = [
         ("healthy", leader(), "Healthy: this node leads"),
         ("follower", follower, "Healthy: node 1 leads"),
-        ("member-down", leader_without_node_3(), "This node leads, with 1 problem"),
+        (
+            "member-down",
+            leader_without_node_3(),
+            "This node leads, with 1 problem",
+        ),
         ("no-leader", without_leader(), "No leader"),
         ("stopped", stopped(), "This node has stopped"),
     ];
@@ -106,14 +132,27 @@ fn page_renders_each_state_in_light_dark_and_phone_layouts() {
         let page = open(&runtime, any_port(), config, fake_node(status));
         browser.open(&format!("http://{}/", page.local_addr()));
         browser.wait_for(SHOWN);
-        for (look, width, scheme) in
-            [("light", 1000, "light"), ("dark", 1000, "dark"), ("phone", 320, "dark")]
-        {
+        for (look, width, scheme) in [
+            ("light", 1000, "light"),
+            ("dark", 1000, "dark"),
+            ("phone", 320, "dark"),
+        ] {
             browser.resize(width, scheme);
             let shown = browser.value("document.getElementById('headline').textContent");
-            assert!(shown.as_str().is_some_and(|shown| shown.contains(headline)), "{name}: {shown}");
-            assert_eq!(browser.value(LOW_CONTRAST), "", "{name}, {look}: faint texts");
-            assert_eq!(browser.value(FITS), true, "{name}, {look}: wider than the window");
+            assert!(
+                shown.as_str().is_some_and(|shown| shown.contains(headline)),
+                "{name}: {shown}"
+            );
+            assert_eq!(
+                browser.value(LOW_CONTRAST),
+                "",
+                "{name}, {look}: faint texts"
+            );
+            assert_eq!(
+                browser.value(FITS),
+                true,
+                "{name}, {look}: wider than the window"
+            );
             browser.screenshot(&format!("{name}-{look}"));
         }
     }
@@ -121,30 +160,46 @@ fn page_renders_each_state_in_light_dark_and_phone_layouts() {
 
 #[test]
 fn page_escapes_markup_and_links_are_keyboard_accessible() {
-    let Some(mut browser) = Browser::start("page_escapes_markup_and_links_are_keyboard_accessible") else {
+    let Some(mut browser) = Browser::start("page_escapes_markup_and_links_are_keyboard_accessible")
+    else {
         return;
     };
     let runtime = Runtime::new().unwrap();
     let pages = || [(NodeId(3), "http://localhost:1/".to_owned())].into();
-    let config = || StatusPageConfig::default().refresh_every(Duration::from_millis(100)).pages(pages());
+    let config = || {
+        StatusPageConfig::default()
+            .refresh_every(Duration::from_millis(100))
+            .pages(pages())
+    };
     let node = Arc::new(with_markup());
     let page = open(&runtime, any_port(), config(), node.clone());
     let address = page.local_addr();
     browser.resize(320, "light");
     browser.open(&format!("http://localhost:{}/", address.port()));
     browser.wait_for(SHOWN);
-    let texts = browser.value("document.body.innerText.split('<img src=x').length - 1").as_u64();
+    let texts = browser
+        .value("document.body.innerText.split('<img src=x').length - 1")
+        .as_u64();
     // The cluster's name, two addresses, a refusal, and a warning.
     assert!(texts.is_some_and(|texts| texts >= 5), "{texts:?}");
-    assert_eq!(browser.value("document.querySelectorAll('img, b').length"), 0);
+    assert_eq!(
+        browser.value("document.querySelectorAll('img, b').length"),
+        0
+    );
     assert_eq!(browser.value("window.broken ?? 'no'"), "no");
     assert_eq!(browser.value(FITS), true, "long texts wrap");
 
-    let links = browser.value("document.querySelectorAll('a').length").as_u64().unwrap();
+    let links = browser
+        .value("document.querySelectorAll('a').length")
+        .as_u64()
+        .unwrap();
     let mut reached = Vec::new();
     for _ in 0..links {
         browser.press_tab();
-        assert_ne!(browser.value("getComputedStyle(document.activeElement).outlineStyle"), "none");
+        assert_ne!(
+            browser.value("getComputedStyle(document.activeElement).outlineStyle"),
+            "none"
+        );
         reached.push(browser.value("document.activeElement.href").to_string());
     }
     reached.dedup();
@@ -153,7 +208,11 @@ fn page_escapes_markup_and_links_are_keyboard_accessible() {
     browser.value("document.querySelector('tbody a').focus()");
     node.status.lock().unwrap().last = Index(200_001);
     browser.wait_for("document.getElementById('last').textContent === '200,001'");
-    assert_eq!(browser.value("document.activeElement.textContent"), "Node 3", "an update keeps the focus");
+    assert_eq!(
+        browser.value("document.activeElement.textContent"),
+        "Node 3",
+        "an update keeps the focus"
+    );
 
     drop(page);
     browser.wait_for("!document.getElementById('lost').hidden");
@@ -174,7 +233,10 @@ fn page_with_password_keeps_refreshing() {
     let node = fake_node(leader());
     let config = config.password(Some(PagePassword::new("open sesame")));
     let page = open(&runtime, any_port(), config, node.clone());
-    browser.open(&format!("http://anybody:open%20sesame@{}/", page.local_addr()));
+    browser.open(&format!(
+        "http://anybody:open%20sesame@{}/",
+        page.local_addr()
+    ));
     browser.wait_for(SHOWN);
     node.status.lock().unwrap().last = Index(200_001);
     browser.wait_for("document.getElementById('last').textContent === '200,001'");

@@ -16,7 +16,11 @@ fn to_json(status: &Status, readiness: Readiness, config: &StatusPageConfig) -> 
 }
 
 fn ready_report(status: &Status) -> Value {
-    to_json(status, Ok(Duration::from_micros(250)), &StatusPageConfig::default())
+    to_json(
+        status,
+        Ok(Duration::from_micros(250)),
+        &StatusPageConfig::default(),
+    )
 }
 
 #[test]
@@ -44,43 +48,89 @@ fn report_has_documented_fields() {
     assert_eq!(report, expected);
     let readme = include_str!("../../README.md");
     let fields = [&report, &report["members"][0]].map(|object| object.as_object().unwrap().keys());
-    let missing = fields.into_iter().flatten().find(|field| !readme.contains(&format!("`{field}`")));
+    let missing = fields
+        .into_iter()
+        .flatten()
+        .find(|field| !readme.contains(&format!("`{field}`")));
     assert_eq!(missing, None, "the README lists every field");
 }
 
 #[test]
 fn problems_include_remedies() {
     let report = ready_report(&leader_without_node_3());
-    assert_eq!((&report["state"], &report["failures_tolerated"]), (&json!("degraded"), &json!(0)));
+    assert_eq!(
+        (&report["state"], &report["failures_tolerated"]),
+        (&json!("degraded"), &json!(0))
+    );
     assert_eq!(report["members"][2]["lag_entries"], 184_220 - 171_004);
     let problem = &report["problems"][0];
-    assert!(problem["text"].as_str().unwrap().starts_with("Node 3 does not answer at 10.0.0.3:7000: "));
+    assert!(
+        problem["text"]
+            .as_str()
+            .unwrap()
+            .starts_with("Node 3 does not answer at 10.0.0.3:7000: ")
+    );
     assert_eq!(problem["remedies"][1]["command"], "node.remove(3)");
     let config = StatusPageConfig::default().admin_command(Some("kv admin".to_owned()));
     let report = to_json(&leader_without_node_3(), Ok(Duration::ZERO), &config);
-    assert_eq!(report["problems"][0]["remedies"][0]["command"], "kv admin address 3 HOST:PORT");
+    assert_eq!(
+        report["problems"][0]["remedies"][0]["command"],
+        "kv admin address 3 HOST:PORT"
+    );
 
-    let refused_stores = vec![StoreRefusal { node: NodeId(2), known: StoreId(1), found: StoreId(2) }];
-    let report = ready_report(&Status { refused_stores, ..leader() });
+    let refused_stores = vec![StoreRefusal {
+        node: NodeId(2),
+        known: StoreId(1),
+        found: StoreId(2),
+    }];
+    let report = ready_report(&Status {
+        refused_stores,
+        ..leader()
+    });
     assert_eq!(report["problems"][0]["kind"], "store_refused");
-    assert_eq!(report["problems"][0]["remedies"][0]["command"], "node.remove(2)");
-    let slow = Status { applied: Index(leader().commit.0 - 30_000), ..leader() };
-    assert!(ready_report(&slow)["problems"][0]["text"].as_str().unwrap().contains("20000 entries behind"));
+    assert_eq!(
+        report["problems"][0]["remedies"][0]["command"],
+        "node.remove(2)"
+    );
+    let slow = Status {
+        applied: Index(leader().commit.0 - 30_000),
+        ..leader()
+    };
+    assert!(
+        ready_report(&slow)["problems"][0]["text"]
+            .as_str()
+            .unwrap()
+            .contains("20000 entries behind")
+    );
 }
 
 #[test]
 fn unavailable_node_reports_reason_once() {
     let reason = without_leader().why_no_leader().unwrap();
     let report = to_json(&without_leader(), Err(reason), &StatusPageConfig::default());
-    assert_eq!((&report["state"], &report["failures_tolerated"]), (&json!("unavailable"), &Value::Null));
+    assert_eq!(
+        (&report["state"], &report["failures_tolerated"]),
+        (&json!("unavailable"), &Value::Null)
+    );
     let problems = report["problems"].as_array().unwrap();
-    assert!(problems[0]["text"].as_str().unwrap().starts_with("A majority of the voters must run"));
     assert!(
-        problems.iter().all(|problem| problem["remedies"] == json!([])),
+        problems[0]["text"]
+            .as_str()
+            .unwrap()
+            .starts_with("A majority of the voters must run")
+    );
+    assert!(
+        problems
+            .iter()
+            .all(|problem| problem["remedies"] == json!([])),
         "no member can be removed without a leader"
     );
 
-    let report = to_json(&stopped(), Err("the node has stopped".to_owned()), &StatusPageConfig::default());
+    let report = to_json(
+        &stopped(),
+        Err("the node has stopped".to_owned()),
+        &StatusPageConfig::default(),
+    );
     assert_eq!(report["state"], "stopped");
     assert_eq!(report["problems"].as_array().unwrap().len(), 1);
 }
@@ -88,20 +138,38 @@ fn unavailable_node_reports_reason_once() {
 #[test]
 fn failures_tolerated_in_joint_consensus_counts_both_majorities() {
     let membership = Membership::new([1, 2, 3].map(NodeId), [1, 4, 5].map(NodeId), []).unwrap();
-    let connections = [2, 3, 4].map(|peer| connection(peer, ConnectionState::Open, None)).to_vec();
+    let connections = [2, 3, 4]
+        .map(|peer| connection(peer, ConnectionState::Open, None))
+        .to_vec();
     let peers = [2, 3, 4].map(|peer| progress(peer, 184_220)).to_vec();
-    let joint = Status { membership, connections, peers, ..leader() };
+    let joint = Status {
+        membership,
+        connections,
+        peers,
+        ..leader()
+    };
     assert_eq!(ready_report(&joint)["failures_tolerated"], 0);
     let members = Membership::of_voters([NodeId(1)]).unwrap();
-    let alone = Status { membership: members, connections: Vec::new(), ..leader() };
+    let alone = Status {
+        membership: members,
+        connections: Vec::new(),
+        ..leader()
+    };
     assert_eq!(ready_report(&alone)["failures_tolerated"], 0);
 }
 
 #[test]
 fn leaderless_engine_reports_no_leader() {
-    let status = Status { role: Role::Peer, peers: Vec::new(), ..leader() };
+    let status = Status {
+        role: Role::Peer,
+        peers: Vec::new(),
+        ..leader()
+    };
     let report = ready_report(&status);
-    assert_eq!((&report["leader"], &report["members"][1]["role"]), (&Value::Null, &json!("peer")));
+    assert_eq!(
+        (&report["leader"], &report["members"][1]["role"]),
+        (&Value::Null, &json!("peer"))
+    );
 }
 
 #[test]
@@ -125,29 +193,62 @@ fn member_without_address_in_status_has_address_of_health_check() {
     let (status, address) = (leader(), Some("10.0.0.1:7000".to_owned()));
     let mut health = health_in(&status);
     health.members[0].address.clone_from(&address);
-    assert_eq!(Member::with_health(NodeId(1), &status, &health).address, address);
+    assert_eq!(
+        Member::with_health(NodeId(1), &status, &health).address,
+        address
+    );
 }
 
 #[test]
 fn problems_of_partitions_name_no_remedy_of_single_group() {
-    let refusal = |node, known| StoreRefusal { node: NodeId(node), known: StoreId(known), found: StoreId(9) };
-    let removed = Some(Removal { at: Index(7), told_by: None });
+    let refusal = |node, known| StoreRefusal {
+        node: NodeId(node),
+        known: StoreId(known),
+        found: StoreId(9),
+    };
+    let removed = Some(Removal {
+        at: Index(7),
+        told_by: None,
+    });
     for (status, wanted) in [
-        (leader_without_node_3(), "quorate partitions replace-host 3 NEW-ID HOST:PORT"),
-        (without_leader(), "quorate partitions recover --lost 2,3"),
-        (Status { refused_stores: vec![refusal(3, 8)], ..leader() }, "add it again automatically"),
         (
-            Status { refused_stores: vec![refusal(4, 0)], ..leader() },
+            leader_without_node_3(),
+            "quorate partitions replace-host 3 NEW-ID HOST:PORT",
+        ),
+        (without_leader(), "quorate partitions recover --lost 2,3"),
+        (
+            Status {
+                refused_stores: vec![refusal(3, 8)],
+                ..leader()
+            },
+            "add it again automatically",
+        ),
+        (
+            Status {
+                refused_stores: vec![refusal(4, 0)],
+                ..leader()
+            },
             "quorate partitions add-host 4 HOST:PORT",
         ),
-        (Status { removed, ..without_leader() }, "empty its data directory"),
+        (
+            Status {
+                removed,
+                ..without_leader()
+            },
+            "empty its data directory",
+        ),
     ] {
         let problems = Problem::all_of_partitions(&health_in(&status), &Ok(Duration::ZERO));
         let json = serde_json::to_string(&problems).unwrap();
         assert!(json.contains(wanted), "{json}");
-        for refused in
-            ["remove node", "node.remove", "correct its address", "quorate recover", "learner", "on a member"]
-        {
+        for refused in [
+            "remove node",
+            "node.remove",
+            "correct its address",
+            "quorate recover",
+            "learner",
+            "on a member",
+        ] {
             assert!(!json.contains(refused), "{json}");
         }
     }

@@ -34,27 +34,82 @@ struct Share {
 impl Share {
     fn new(accesses: Vec<Access>, inherited: &[(Bytes, Option<Bytes>)], turns: &Turns) -> Self {
         let has = |key: &Bytes| accesses.iter().any(|access| access.key == key);
-        let values = inherited.iter().filter(|(key, _)| has(key)).cloned().collect();
-        let tickets = turns.tickets().filter(|ticket| has(&ticket.key)).cloned().collect();
-        Self { accesses, conditions: Conditions { ranges: Vec::new(), values, tickets } }
+        let values = inherited
+            .iter()
+            .filter(|(key, _)| has(key))
+            .cloned()
+            .collect();
+        let tickets = turns
+            .tickets()
+            .filter(|ticket| has(&ticket.key))
+            .cloned()
+            .collect();
+        Self {
+            accesses,
+            conditions: Conditions {
+                ranges: Vec::new(),
+                values,
+                tickets,
+            },
+        }
     }
 
     fn into_prepare(self, attempt: Attempt, after: HybridTime) -> Step {
-        let Self { accesses, conditions } = self;
+        let Self {
+            accesses,
+            conditions,
+        } = self;
         if conditions.is_empty() {
-            return Step::Prepare { attempt, after, accesses };
+            return Step::Prepare {
+                attempt,
+                after,
+                accesses,
+            };
         }
-        Step::PrepareIf { attempt, after, accesses, conditions: Box::new(conditions) }
+        Step::PrepareIf {
+            attempt,
+            after,
+            accesses,
+            conditions: Box::new(conditions),
+        }
     }
 
-    fn into_commit(self, attempt: Attempt, after: HybridTime, locked: Locked, encoded_result: Bytes) -> Step {
-        let (Self { accesses, conditions }, Locked { keys: prepared, ranges: prepared_ranges }) =
-            (self, locked);
+    fn into_commit(
+        self,
+        attempt: Attempt,
+        after: HybridTime,
+        locked: Locked,
+        encoded_result: Bytes,
+    ) -> Step {
+        let (
+            Self {
+                accesses,
+                conditions,
+            },
+            Locked {
+                keys: prepared,
+                ranges: prepared_ranges,
+            },
+        ) = (self, locked);
         if conditions.is_empty() && prepared_ranges.is_empty() {
-            return Step::Commit { attempt, after, accesses, prepared, encoded_result };
+            return Step::Commit {
+                attempt,
+                after,
+                accesses,
+                prepared,
+                encoded_result,
+            };
         }
         let conditions = Box::new(conditions);
-        Step::CommitIf { attempt, after, accesses, prepared, encoded_result, conditions, prepared_ranges }
+        Step::CommitIf {
+            attempt,
+            after,
+            accesses,
+            prepared,
+            encoded_result,
+            conditions,
+            prepared_ranges,
+        }
     }
 }
 
@@ -83,10 +138,18 @@ impl Coordinator {
         turns: &mut Turns,
         deadline: Time,
     ) -> Result<Commit, Error> {
-        let attempt = Attempt { name: name.clone(), number: self.roll() };
+        let attempt = Attempt {
+            name: name.clone(),
+            number: self.roll(),
+        };
         turns.last_attempt = Some(attempt.number);
         let after = self.now().max(self.time_upper_bound()?.unwrap_or_default());
-        let proposal = Proposal { attempt, after, access_set, encoded_result };
+        let proposal = Proposal {
+            attempt,
+            after,
+            access_set,
+            encoded_result,
+        };
         let decided = if turns.is_remote() {
             Box::pin(self.run_attempt_on_host(proposal, turns, deadline)).await
         } else {
@@ -95,9 +158,10 @@ impl Coordinator {
         match decided {
             Ok(commit) => self.acknowledge(&name, commit, deadline).await,
             // Waiting for another lock cannot deadlock here, because the release of this attempt's locks is already queued.
-            Err(AttemptFailure::Rejected(Reply::Conflict(Some(held_key)))) => {
-                self.resolve_and_release(held_key, deadline).await.and(Err(Error::Conflict))
-            }
+            Err(AttemptFailure::Rejected(Reply::Conflict(Some(held_key)))) => self
+                .resolve_and_release(held_key, deadline)
+                .await
+                .and(Err(Error::Conflict)),
             Err(AttemptFailure::Rejected(reply)) => Err(self.error_of(name, reply)),
             Err(AttemptFailure::Undelivered(error)) => Err(Error::of_route(error)),
             Err(AttemptFailure::Unknown) => Err(Error::OutcomeUnknown { name }),
@@ -111,27 +175,48 @@ impl Coordinator {
         turns: &mut Turns,
         deadline: Time,
     ) -> Result<Commit, AttemptFailure> {
-        let Proposal { attempt, after, access_set, encoded_result } = proposal;
+        let Proposal {
+            attempt,
+            after,
+            access_set,
+            encoded_result,
+        } = proposal;
         let mut pipeline = turns.begin_commit(&access_set.accesses);
-        let no_map = |_| AttemptFailure::Undelivered(RouteError::Unavailable { reason: NO_MAP.to_owned() });
-        let (primary, secondaries, locked) =
-            self.divide(access_set, &attempt.name.primary, turns).map_err(no_map)?;
+        let no_map = |_| {
+            AttemptFailure::Undelivered(RouteError::Unavailable {
+                reason: NO_MAP.to_owned(),
+            })
+        };
+        let (primary, secondaries, locked) = self
+            .divide(access_set, &attempt.name.primary, turns)
+            .map_err(no_map)?;
         if let Some(pipeline) = &pipeline {
             // A secondary locks its keys until the decision, so only commits in the primary can follow each other without waiting.
             if turns.is_exclusive || primary.conditions.tickets.len() < turns.tickets().count() {
-                self.await_predecessors(pipeline, |commit| &commit.committed).await?;
+                self.await_predecessors(pipeline, |commit| &commit.committed)
+                    .await?;
             } else {
                 turns.hand_off(pipeline);
             }
         }
 
         let decided = async {
-            let after = self.prepare_all(&attempt, after, secondaries, deadline).await?;
+            let after = self
+                .prepare_all(&attempt, after, secondaries, deadline)
+                .await?;
             if let Some(pipeline) = &pipeline {
-                self.await_predecessors(pipeline, |commit| &commit.sent).await?;
+                self.await_predecessors(pipeline, |commit| &commit.sent)
+                    .await?;
             }
-            let commit = primary.into_commit(attempt.clone(), after, locked.clone(), encoded_result);
-            self.decide(&attempt, commit, pipeline.as_mut().and_then(|it| it.sent.take()), deadline).await
+            let commit =
+                primary.into_commit(attempt.clone(), after, locked.clone(), encoded_result);
+            self.decide(
+                &attempt,
+                commit,
+                pipeline.as_mut().and_then(|it| it.sent.take()),
+                deadline,
+            )
+            .await
         };
         let decided = decided.await;
 
@@ -171,14 +256,30 @@ impl Coordinator {
         primary_key: &Bytes,
         turns: &Turns,
     ) -> Result<(Share, ByGroup<Share>, Locked), Error> {
-        let AccessSet { mut accesses, ranges, inherited, .. } = access_set;
+        let AccessSet {
+            mut accesses,
+            ranges,
+            inherited,
+            ..
+        } = access_set;
         let others = self.take_secondaries(&mut accesses, primary_key)?;
-        let keys =
-            others.iter().flat_map(|(_, accesses)| accesses).map(|access| access.key.clone()).collect();
+        let keys = others
+            .iter()
+            .flat_map(|(_, accesses)| accesses)
+            .map(|access| access.key.clone())
+            .collect();
         let share = |accesses| Share::new(accesses, &inherited, turns);
-        let mut secondaries: ByGroup<Share> =
-            others.into_iter().map(|(group, it)| (group, share(it))).collect();
-        let (mut primary, mut locked) = (share(accesses), Locked { keys, ranges: Vec::new() });
+        let mut secondaries: ByGroup<Share> = others
+            .into_iter()
+            .map(|(group, it)| (group, share(it)))
+            .collect();
+        let (mut primary, mut locked) = (
+            share(accesses),
+            Locked {
+                keys,
+                ranges: Vec::new(),
+            },
+        );
         for range in ranges {
             let mut is_locked = false;
             for part in self.parts(&range)? {
@@ -205,8 +306,9 @@ impl Coordinator {
             return Ok(ByGroup::new());
         }
         let group = self.group_of(primary)?;
-        let is_other =
-            |access: &mut Access| access.key != *primary && self.route.group_of(&access.key) != Some(group);
+        let is_other = |access: &mut Access| {
+            access.key != *primary && self.route.group_of(&access.key) != Some(group)
+        };
         self.by_group(accesses.extract_if(.., is_other), |access| &access.key)
     }
 
@@ -225,7 +327,9 @@ impl Coordinator {
             1 => Ok(after.max(vote(secondaries.remove(0)).await?)),
             _ => {
                 let votes = join_all(secondaries.into_iter().map(vote)).await;
-                votes.into_iter().try_fold(after, |after, vote| Ok(after.max(vote?)))
+                votes
+                    .into_iter()
+                    .try_fold(after, |after, vote| Ok(after.max(vote?)))
             }
         }
     }
@@ -238,7 +342,11 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<HybridTime, AttemptFailure> {
         let step = share.into_prepare(attempt.clone(), after);
-        match self.send(step, deadline).await.map_err(AttemptFailure::Undelivered)? {
+        match self
+            .send(step, deadline)
+            .await
+            .map_err(AttemptFailure::Undelivered)?
+        {
             Reply::Prepared(time) => Ok(time),
             rejection => Err(AttemptFailure::Rejected(rejection)),
         }
@@ -285,12 +393,16 @@ impl Coordinator {
     /// Converts a partition's rejection of an attempt under `name`.
     fn error_of(&self, name: TransactionName, rejection: Reply) -> Error {
         match rejection {
-            Reply::Conflict(_) | Reply::Decided(Verdict::Aborted | Verdict::Committed(_)) => Error::Conflict,
+            Reply::Conflict(_) | Reply::Decided(Verdict::Aborted | Verdict::Committed(_)) => {
+                Error::Conflict
+            }
             Reply::Decided(Verdict::Withdrawn) => Error::Withdrawn { name },
             Reply::Decided(Verdict::Forgotten { .. }) => Error::Forgotten { name },
             Reply::ClockAhead(refused) => self.clock_error(refused),
             Reply::Refused(refusal) => Error::of_refusal(refusal, name.created_at),
-            Reply::Done | Reply::Prepared(_) | Reply::Queued(_) | Reply::Loaded(_) => Error::unexpected(),
+            Reply::Done | Reply::Prepared(_) | Reply::Queued(_) | Reply::Loaded(_) => {
+                Error::unexpected()
+            }
         }
     }
 
@@ -302,7 +414,9 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Commit, Error> {
         let is_past = self.wait_past(commit.time, deadline).await;
-        is_past.then_some(commit).ok_or_else(|| Error::OutcomeUnknown { name: name.clone() })
+        is_past
+            .then_some(commit)
+            .ok_or_else(|| Error::OutcomeUnknown { name: name.clone() })
     }
 
     /// Returns the commit under `name`, if the nearest replica of the primary has applied it.
@@ -311,9 +425,14 @@ impl Coordinator {
         name: &TransactionName,
         deadline: Time,
     ) -> Result<Option<Commit>, Error> {
-        let any = Attempt { name: name.clone(), number: 0 };
+        let any = Attempt {
+            name: name.clone(),
+            number: 0,
+        };
         match self.query_decision(&any, Freshness::Any, deadline).await? {
-            Some(Verdict::Committed(commit)) => self.acknowledge(name, commit, deadline).await.map(Some),
+            Some(Verdict::Committed(commit)) => {
+                self.acknowledge(name, commit, deadline).await.map(Some)
+            }
             _ => Ok(None),
         }
     }
@@ -326,7 +445,9 @@ impl Coordinator {
     ) -> Result<Option<Commit>, Error> {
         let ask = || self.ask_primary(Step::Withdraw(name.clone()), deadline);
         match self.retry(deadline, ask).await {
-            Ok(Verdict::Committed(commit)) => self.acknowledge(name, commit, deadline).await.map(Some),
+            Ok(Verdict::Committed(commit)) => {
+                self.acknowledge(name, commit, deadline).await.map(Some)
+            }
             Ok(Verdict::Aborted | Verdict::Withdrawn) => Ok(None),
             Ok(Verdict::Forgotten { .. }) => Err(Error::Forgotten { name: name.clone() }),
             Err(error) if error.is_transient() => Err(Error::OutcomeUnknown { name: name.clone() }),

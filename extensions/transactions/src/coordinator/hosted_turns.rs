@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
 use bytes::Bytes;
 use consensus_api::Time;
+use consensus_api::internal::lock;
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::access_set::check_key;
@@ -14,7 +14,9 @@ use crate::coordinator::turns::QUEUED_KEYS_MAX;
 use crate::coordinator::{Coordinator, Turns};
 use crate::protocol::Reply;
 use crate::time::{HybridTime, within};
-use crate::turn_protocol::{AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse};
+use crate::turn_protocol::{
+    AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse,
+};
 
 /// Maximum number of remote transactions that wait for turns or hold turns on 1 host.
 const RUNS_MAX: usize = 1 << 16;
@@ -36,7 +38,10 @@ struct Runs {
 
 impl HostedTurns {
     fn get(&self, run: u64) -> Option<SharedTurns> {
-        lock(&self.0).by_id.get(&run).map(|(turns, _)| turns.clone())
+        lock(&self.0)
+            .by_id
+            .get(&run)
+            .map(|(turns, _)| turns.clone())
     }
 
     fn remove(&self, run: u64) -> Option<SharedTurns> {
@@ -46,14 +51,25 @@ impl HostedTurns {
 
 impl Coordinator {
     /// Serves a request of a remote table that may write.
-    pub(crate) async fn serve_turn_request(&self, TurnRequest { run, action }: TurnRequest) -> TurnResponse {
+    pub(crate) async fn serve_turn_request(
+        &self,
+        TurnRequest { run, action }: TurnRequest,
+    ) -> TurnResponse {
         let response = match action {
-            TurnAction::Take { key, claim, age, timeout } => {
-                self.take_for(run, key, claim, age, timeout).await
-            }
+            TurnAction::Take {
+                key,
+                claim,
+                age,
+                timeout,
+            } => self.take_for(run, key, claim, age, timeout).await,
             TurnAction::AwaitPrevious(key) => self.await_previous_for(run, &key).await,
-            TurnAction::Commit { proposal, is_exclusive, accepted } => {
-                self.commit_for(run, *proposal, is_exclusive, accepted).await
+            TurnAction::Commit {
+                proposal,
+                is_exclusive,
+                accepted,
+            } => {
+                self.commit_for(run, *proposal, is_exclusive, accepted)
+                    .await
             }
             TurnAction::Release => {
                 self.hosted_turns.remove(run);
@@ -96,11 +112,20 @@ impl Coordinator {
         };
         // If the client has released the run meanwhile, the turn is dropped, and so passed on.
         let (turn, turns) = (turn.ok()?, self.hosted_turns.get(run)?);
-        let mut written: Vec<_> = turn.pending.iter().flat_map(|commit| &commit.written).cloned().collect();
+        let mut written: Vec<_> = turn
+            .pending
+            .iter()
+            .flat_map(|commit| &commit.written)
+            .cloned()
+            .collect();
         written.sort_unstable();
         written.dedup();
         let pending = (!turn.pending.is_empty()).then_some(written);
-        let grant = Grant { ticket: turn.ticket.clone(), value: turn.value.clone(), pending };
+        let grant = Grant {
+            ticket: turn.ticket.clone(),
+            value: turn.value.clone(),
+            pending,
+        };
         let held = &mut turns.lock().await.held;
         (held.len() < QUEUED_KEYS_MAX).then(|| held.push(turn))?;
         Some(TurnResponse::Granted(grant))
@@ -111,7 +136,10 @@ impl Coordinator {
         let mut turns = turns.lock().await;
         self.await_previous_turns(&mut turns).await;
         Some(TurnResponse::Awaited(
-            turns.held.iter().any(|turn| turn.ticket.key == key && turn.value.is_some()),
+            turns
+                .held
+                .iter()
+                .any(|turn| turn.ticket.key == key && turn.value.is_some()),
         ))
     }
 
@@ -123,7 +151,9 @@ impl Coordinator {
         accepted: HybridTime,
     ) -> Option<TurnResponse> {
         let turns = self.hosted_turns.remove(run)?;
-        check_key(&proposal.attempt.name.primary).and_then(|()| proposal.access_set.check_limits()).ok()?;
+        check_key(&proposal.attempt.name.primary)
+            .and_then(|()| proposal.access_set.check_limits())
+            .ok()?;
         // The host trusts a writer's claim about accepted timestamps in its commands too.
         if !self.config.clock_bound_wait {
             self.observe_time(accepted);
@@ -133,7 +163,10 @@ impl Coordinator {
         let mut decided = self.run_attempt(proposal, &mut turns, deadline).await;
         // This host's next command then carries the release of the lock. After a failure, the client tries, and gets the error.
         if let Err(AttemptFailure::Rejected(Reply::Conflict(Some(held_key)))) = &decided
-            && self.resolve_and_release(held_key.clone(), deadline).await.is_ok()
+            && self
+                .resolve_and_release(held_key.clone(), deadline)
+                .await
+                .is_ok()
         {
             decided = Err(AttemptFailure::CONFLICT);
         }

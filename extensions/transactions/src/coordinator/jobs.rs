@@ -24,7 +24,9 @@ pub(super) struct Jobs {
 
 impl Jobs {
     pub(super) fn start(&mut self, job: Job, work: impl Future<Output = ()> + Send + 'static) {
-        self.in_flight.entry(job).or_insert_with(|| self.tasks.spawn(work));
+        self.in_flight
+            .entry(job)
+            .or_insert_with(|| self.tasks.spawn(work));
     }
 
     pub(super) fn forget_finished(&mut self) {

@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use consensus_api::internal::lock;
 use bytes::Bytes;
 use consensus_api::Time;
+use consensus_api::internal::lock;
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::{BoxFuture, Shared, select};
@@ -42,7 +42,10 @@ pub(super) type Signal = Shared<BoxFuture<'static, bool>>;
 /// Returns a new signal, and the sender that raises it.
 pub(super) fn signal() -> (oneshot::Sender<()>, Signal) {
     let (sender, receiver) = oneshot::channel();
-    (sender, receiver.map(|received| received.is_ok()).boxed().shared())
+    (
+        sender,
+        receiver.map(|received| received.is_ok()).boxed().shared(),
+    )
 }
 
 /// A commit of a transaction that has held a turn. The commit may be undecided.
@@ -125,7 +128,10 @@ impl KeyQueues {
     fn with<T>(&self, key: &Bytes, work: impl FnOnce(&mut Waiters) -> T) -> T {
         let mut state = lock(&self.state);
         let waiters = state.by_key.entry(key.clone()).or_default();
-        while waiters.first_key_value().is_some_and(|(_, waiter)| waiter.grant.is_canceled()) {
+        while waiters
+            .first_key_value()
+            .is_some_and(|(_, waiter)| waiter.grant.is_canceled())
+        {
             waiters.pop_first();
         }
         work(waiters)
@@ -138,7 +144,10 @@ impl KeyQueues {
     /// Removes the queue of `key` and returns true, unless a waiter `stays`. The waiters continue without a turn.
     fn remove_unless(&self, key: &Bytes, stays: impl Fn(&Waiter) -> bool) -> bool {
         let mut state = lock(&self.state);
-        let is_needed = state.by_key.get(key).is_some_and(|waiters| waiters.values().any(stays));
+        let is_needed = state
+            .by_key
+            .get(key)
+            .is_some_and(|waiters| waiters.values().any(stays));
         if !is_needed {
             state.by_key.remove(key);
         }
@@ -163,7 +172,10 @@ impl Coordinator {
         let mut previous = None;
         loop {
             let ticket = self.roll();
-            let Some(place) = self.wait_until_first(&key, ticket, previous.replace(ticket)).await else {
+            let Some(place) = self
+                .wait_until_first(&key, ticket, previous.replace(ticket))
+                .await
+            else {
                 // The partition is unavailable, has no room for the ticket, or still has members of version 0. The transactions continue
                 // without turns, and so get the partition's own errors.
                 self.queues.remove_unless(&key, |_| false);
@@ -171,14 +183,20 @@ impl Coordinator {
                 return;
             };
             if place.position == Some(0) {
-                select(pin!(self.grant_turns(&key, ticket, place)), pin!(self.stay_first(&key, ticket)))
-                    .await;
+                select(
+                    pin!(self.grant_turns(&key, ticket, place)),
+                    pin!(self.stay_first(&key, ticket)),
+                )
+                .await;
             }
             if self.queues.len(&key) == 0 {
                 let place = self.change_queue(&key, ticket, QueueAction::Leave).await;
                 let is_contended = place.is_some_and(|place| place.len > 0);
                 // Otherwise a single client would keep the queue alive, because its next transaction arrives while the ticket is removed.
-                if self.queues.remove_unless(&key, |waiter| is_contended || waiter.claim.has_conflicted) {
+                if self
+                    .queues
+                    .remove_unless(&key, |waiter| is_contended || waiter.claim.has_conflicted)
+                {
                     return;
                 }
             }
@@ -186,14 +204,34 @@ impl Coordinator {
     }
 
     async fn change_queue(&self, key: &Bytes, ticket: u64, action: QueueAction) -> Option<Place> {
-        match self.send(Step::Queue { key: key.clone(), ticket, action }, self.short_deadline()).await {
+        match self
+            .send(
+                Step::Queue {
+                    key: key.clone(),
+                    ticket,
+                    action,
+                },
+                self.short_deadline(),
+            )
+            .await
+        {
             Ok(Reply::Queued(place)) => Some(place),
             _ => None,
         }
     }
 
     async fn query_place(&self, key: &Bytes, ticket: u64, freshness: Freshness) -> Option<Place> {
-        match self.query(Query::Place { key: key.clone(), ticket }, freshness, self.short_deadline()).await {
+        match self
+            .query(
+                Query::Place {
+                    key: key.clone(),
+                    ticket,
+                },
+                freshness,
+                self.short_deadline(),
+            )
+            .await
+        {
             Ok(Answer::Place(place)) => Some(place),
             _ => None,
         }
@@ -202,29 +240,54 @@ impl Coordinator {
     /// Joins the queue, and waits until the ticket is first or has expired. Returns `None` if the queue is unusable.
     ///
     /// The ticket keeps its place without waiters, because a remote transaction is absent between 2 requests.
-    async fn wait_until_first(&self, key: &Bytes, ticket: u64, replaces: Option<u64>) -> Option<Place> {
-        let is_writer =
-            self.queues.with(key, |waiters| waiters.values().any(|waiter| waiter.claim.is_writer));
-        let mut place = self.change_queue(key, ticket, QueueAction::Join { is_writer, replaces }).await?;
+    async fn wait_until_first(
+        &self,
+        key: &Bytes,
+        ticket: u64,
+        replaces: Option<u64>,
+    ) -> Option<Place> {
+        let is_writer = self.queues.with(key, |waiters| {
+            waiters.values().any(|waiter| waiter.claim.is_writer)
+        });
+        let mut place = self
+            .change_queue(
+                key,
+                ticket,
+                QueueAction::Join {
+                    is_writer,
+                    replaces,
+                },
+            )
+            .await?;
         let (joined, first_position) = (self.clock.now(), place.position?);
         let (mut renewed, mut observed) = (joined, (joined, place.sequence));
         while let Some(position @ 1..) = place.position {
-            let per_ticket = self.clock.now().since(joined) / (first_position.saturating_sub(position) + 1);
-            let backoff =
-                (per_ticket.saturating_mul(position) / POLLS_PER_WAIT).clamp(BACKOFF_MIN, BACKOFF_MAX);
+            let per_ticket =
+                self.clock.now().since(joined) / (first_position.saturating_sub(position) + 1);
+            let backoff = (per_ticket.saturating_mul(position) / POLLS_PER_WAIT)
+                .clamp(BACKOFF_MIN, BACKOFF_MAX);
             let renew_at = renewed + self.config.lock_timeout / RENEWALS_PER_TIMEOUT;
             sleep_until(&*self.clock, renew_at.min(self.clock.now() + backoff)).await;
             let now = self.clock.now();
             if now < renew_at {
                 // A lagging replica may not have the ticket yet.
-                let polled =
-                    within(&*self.clock, renew_at, self.query_place(key, ticket, Freshness::Any)).await;
-                place = polled.flatten().filter(|polled| polled.position.is_some()).unwrap_or(place);
+                let polled = within(
+                    &*self.clock,
+                    renew_at,
+                    self.query_place(key, ticket, Freshness::Any),
+                )
+                .await;
+                place = polled
+                    .flatten()
+                    .filter(|polled| polled.position.is_some())
+                    .unwrap_or(place);
                 continue;
             }
             let is_due = now.since(observed.0) >= self.config.lock_timeout;
             let expire_before = if is_due { observed.1 } else { 0 };
-            place = self.change_queue(key, ticket, QueueAction::Renew { expire_before }).await?;
+            place = self
+                .change_queue(key, ticket, QueueAction::Renew { expire_before })
+                .await?;
             renewed = now;
             if is_due {
                 observed = (self.clock.now(), place.sequence);
@@ -236,9 +299,14 @@ impl Coordinator {
     /// Renews the first ticket. Returns when a renewal fails, or the ticket is gone.
     async fn stay_first(&self, key: &Bytes, ticket: u64) {
         loop {
-            sleep_until(&*self.clock, self.clock.now() + self.config.lock_timeout / RENEWALS_PER_TIMEOUT)
+            sleep_until(
+                &*self.clock,
+                self.clock.now() + self.config.lock_timeout / RENEWALS_PER_TIMEOUT,
+            )
+            .await;
+            let place = self
+                .change_queue(key, ticket, QueueAction::Renew { expire_before: 0 })
                 .await;
-            let place = self.change_queue(key, ticket, QueueAction::Renew { expire_before: 0 }).await;
             if place.is_none_or(|place| place.position != Some(0)) {
                 return;
             }
@@ -266,10 +334,17 @@ impl Coordinator {
                     break;
                 }
             }
-            let Some((_, waiter)) = self.queues.with(key, Waiters::pop_first) else { break };
+            let Some((_, waiter)) = self.queues.with(key, Waiters::pop_first) else {
+                break;
+            };
             remaining -= 1;
-            let ticket = TicketUse { key: key.clone(), id: ticket, is_last: is_contended && remaining == 0 };
-            let ((handoff, handed), expires) = (oneshot::channel(), self.clock.now() + waiter.claim.duration);
+            let ticket = TicketUse {
+                key: key.clone(),
+                id: ticket,
+                is_last: is_contended && remaining == 0,
+            };
+            let ((handoff, handed), expires) =
+                (oneshot::channel(), self.clock.now() + waiter.claim.duration);
             let turn = Turn {
                 ticket,
                 expires,

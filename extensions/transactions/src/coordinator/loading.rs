@@ -34,13 +34,20 @@ impl Coordinator {
             limits.clock_ahead_max_ms = u64::MAX;
         }
         let send = |action: fn(HybridTime) -> LoadAction| {
-            let step = move |RangePart { keys, .. }| Step::Load { keys, id, action: action(timestamp) };
+            let step = move |RangePart { keys, .. }| Step::Load {
+                keys,
+                id,
+                action: action(timestamp),
+            };
             move |part| self.execute_with(step(part), limits, deadline)
         };
         // The check keeps the empty partitions of a table that is in use from being stopped, and their clocks from being moved.
         let all = KeyRange::all();
-        self.for_all_parts(&all, deadline, send(|_| LoadAction::Check)).await?;
-        let begun = self.for_all_parts(&all, deadline, send(LoadAction::BeginAndExpire)).await;
+        self.for_all_parts(&all, deadline, send(|_| LoadAction::Check))
+            .await?;
+        let begun = self
+            .for_all_parts(&all, deadline, send(LoadAction::BeginAndExpire))
+            .await;
         match &begun {
             Ok(_) => self.observe_time(timestamp),
             Err(Error::Refused { .. }) => self.abort_load(id).await?,
@@ -58,9 +65,19 @@ impl Coordinator {
     /// Executes `action` in all partitions.
     pub(crate) async fn step_load(&self, id: u64, action: LoadAction) -> Result<(), Error> {
         let deadline = self.deadline();
-        let send =
-            |RangePart { keys, .. }| self.execute(Step::Load { keys, id, action: action.clone() }, deadline);
-        self.for_all_parts(&KeyRange::all(), deadline, send).await.map(drop)
+        let send = |RangePart { keys, .. }| {
+            self.execute(
+                Step::Load {
+                    keys,
+                    id,
+                    action: action.clone(),
+                },
+                deadline,
+            )
+        };
+        self.for_all_parts(&KeyRange::all(), deadline, send)
+            .await
+            .map(drop)
     }
 
     /// Returns true if all partitions have finished the load.
@@ -71,13 +88,21 @@ impl Coordinator {
     async fn count_load(&self, id: u64) -> Result<Counts, Error> {
         let deadline = self.deadline();
         let count = |RangePart { keys, .. }| async move {
-            let step = Step::Load { keys: keys.clone(), id, action: LoadAction::Count };
+            let step = Step::Load {
+                keys: keys.clone(),
+                id,
+                action: LoadAction::Count,
+            };
             match self.reply_to(step, self.config.limits(), deadline).await? {
                 Reply::Loaded(count) => Ok((keys, count)),
                 _ => Err(Error::unexpected()),
             }
         };
-        Ok(self.for_all_parts(&KeyRange::all(), deadline, count).await?.into_iter().collect())
+        Ok(self
+            .for_all_parts(&KeyRange::all(), deadline, count)
+            .await?
+            .into_iter()
+            .collect())
     }
 
     /// Finishes a load whose entries this caller has written, unless the partitions lack some of the `expected` keys. Another caller may
@@ -85,8 +110,11 @@ impl Coordinator {
     pub(crate) async fn finish_load_with(&self, id: u64, expected: u64) -> Result<(), Error> {
         let counts = self.count_load(id).await?;
         // Once a partition has finished, no abort succeeds, and clients change the number of keys.
-        if let Some(loaded) =
-            counts.values().copied().sum::<Option<u64>>().filter(|loaded| *loaded != expected)
+        if let Some(loaded) = counts
+            .values()
+            .copied()
+            .sum::<Option<u64>>()
+            .filter(|loaded| *loaded != expected)
         {
             let reason = format!(
                 "the table has {loaded} of the {expected} keys, because another caller has aborted the load"
@@ -97,31 +125,55 @@ impl Coordinator {
         let finish = |RangePart { keys, .. }| async move {
             match counts.get(&keys) {
                 Some(Some(count)) => {
-                    self.execute(Step::Load { keys, id, action: LoadAction::FinishWith(*count) }, deadline)
-                        .await
+                    self.execute(
+                        Step::Load {
+                            keys,
+                            id,
+                            action: LoadAction::FinishWith(*count),
+                        },
+                        deadline,
+                    )
+                    .await
                 }
                 Some(None) => Ok(()),
                 None => Err(Error::of_refusal(Refusal::LoadChanged, HybridTime::ZERO)),
             }
         };
-        self.for_all_parts(&KeyRange::all(), deadline, finish).await.map(drop)
+        self.for_all_parts(&KeyRange::all(), deadline, finish)
+            .await
+            .map(drop)
     }
 
     pub(crate) async fn write_load(&self, id: u64, entries: Entries) -> Result<(), Error> {
         let groups: ByGroup<Entries> = self.by_group(entries, |(key, _)| key)?;
-        let chunks: Vec<Entries> = groups.into_iter().flat_map(|(_, entries)| into_chunks(entries)).collect();
+        let chunks: Vec<Entries> = groups
+            .into_iter()
+            .flat_map(|(_, entries)| into_chunks(entries))
+            .collect();
         let write = |chunk: Entries| async move {
             let deadline = self.deadline();
-            self.retry(deadline, || self.write_chunk(id, &chunk, deadline)).await
+            self.retry(deadline, || self.write_chunk(id, &chunk, deadline))
+                .await
         };
-        stream::iter(chunks).map(write).buffer_unordered(COMMANDS_IN_FLIGHT_MAX).try_collect().await
+        stream::iter(chunks)
+            .map(write)
+            .buffer_unordered(COMMANDS_IN_FLIGHT_MAX)
+            .try_collect()
+            .await
     }
 
     /// Writes a chunk with 1 command, or with several if its partition was split.
     async fn write_chunk(&self, id: u64, chunk: &Entries, deadline: Time) -> Result<(), Error> {
         let groups: ByGroup<Entries> = self.by_group(chunk.iter().cloned(), |(key, _)| key)?;
         let send = |(_, entries)| {
-            self.execute(Step::Load { keys: Keys::new(), id, action: LoadAction::Write(entries) }, deadline)
+            self.execute(
+                Step::Load {
+                    keys: Keys::new(),
+                    id,
+                    action: LoadAction::Write(entries),
+                },
+                deadline,
+            )
         };
         try_join_all(groups.into_iter().map(send)).await.map(drop)
     }
@@ -132,7 +184,10 @@ fn into_chunks(entries: Entries) -> Vec<Entries> {
     let (mut chunks, mut bytes) = (Vec::<Entries>::new(), 0);
     for (key, value) in entries {
         let added = ENTRY_BYTES + key.len() + value.len();
-        if let Some(chunk) = chunks.last_mut().filter(|_| bytes + added <= TRANSACTION_BYTES_MAX) {
+        if let Some(chunk) = chunks
+            .last_mut()
+            .filter(|_| bytes + added <= TRANSACTION_BYTES_MAX)
+        {
             chunk.push((key, value));
             bytes += added;
         } else {

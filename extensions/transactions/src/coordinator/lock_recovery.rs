@@ -9,7 +9,9 @@ use crate::coordinator::Coordinator;
 use crate::error::Error;
 use crate::lock_report::{LockDecision, LockInfo, LockList, LockPlan, PlannedLock};
 use crate::mutation::mutated;
-use crate::protocol::{Answer, HeldKey, LISTED_LOCKS_MAX, LockRecord, Query, Resolution, Step, Verdict};
+use crate::protocol::{
+    Answer, HeldKey, LISTED_LOCKS_MAX, LockRecord, Query, Resolution, Step, Verdict,
+};
 use crate::range::RangePart;
 use crate::route::Freshness;
 use crate::time::HybridTime;
@@ -27,22 +29,27 @@ impl Coordinator {
                 response => (response, false, part),
             }
         };
-        let mut responses =
-            stream::iter(self.parts(&KeyRange::all())?).map(query).buffered(QUERIES_IN_FLIGHT_MAX);
+        let mut responses = stream::iter(self.parts(&KeyRange::all())?)
+            .map(query)
+            .buffered(QUERIES_IN_FLIGHT_MAX);
         let mut list = LockList::default();
         while let Some((response, is_stale, part)) = responses.next().await {
             match response {
                 Ok(Answer::Locks(records)) => {
-                    list.locks.extend(records.into_iter().map(|it| self.lock_info(it, is_stale)));
+                    list.locks
+                        .extend(records.into_iter().map(|it| self.lock_info(it, is_stale)));
                     if is_stale {
                         list.stale.push(self.span_of(&part.key())?);
                     }
                 }
                 Ok(_) => return Err(Error::unexpected()),
-                Err(error) if error.is_transient() => list.unreachable.push(self.span_of(&part.key())?),
+                Err(error) if error.is_transient() => {
+                    list.unreachable.push(self.span_of(&part.key())?)
+                }
                 Err(error) => return Err(error),
             }
-            list.locks.sort_by(|one, other| one.holder.cmp(&other.holder));
+            list.locks
+                .sort_by(|one, other| one.holder.cmp(&other.holder));
             list.is_truncated |= list.locks.len() > LISTED_LOCKS_MAX;
             list.locks.truncate(LISTED_LOCKS_MAX);
         }
@@ -51,13 +58,20 @@ impl Coordinator {
 
     async fn query_locks(&self, part: &RangePart, freshness: Freshness) -> Result<Answer, Error> {
         let deadline = self.short_deadline();
-        self.retry(deadline, || self.query(Query::Locks(part.keys.clone()), freshness, deadline)).await
+        self.retry(deadline, || {
+            self.query(Query::Locks(part.keys.clone()), freshness, deadline)
+        })
+        .await
     }
 
     fn lock_info(&self, record: LockRecord, is_stale: bool) -> LockInfo {
         let now = self.clock.wall();
         let (age, is_stuck) = (record.age(now), record.is_stuck(now));
-        let LockRecord { held_key: HeldKey { key, holder }, key_count, .. } = record;
+        let LockRecord {
+            held_key: HeldKey { key, holder },
+            key_count,
+            ..
+        } = record;
         let primary = Key(holder.name.primary.clone());
         LockInfo {
             key: Key(key),
@@ -71,16 +85,39 @@ impl Coordinator {
         }
     }
 
-    pub(crate) async fn plan_lock_resolution(&self, rebuilt: &[GroupId]) -> Result<LockPlan, Error> {
-        let LockList { locks, is_truncated, stale, unreachable } = self.list_locks().await?;
+    pub(crate) async fn plan_lock_resolution(
+        &self,
+        rebuilt: &[GroupId],
+    ) -> Result<LockPlan, Error> {
+        let LockList {
+            locks,
+            is_truncated,
+            stale,
+            unreachable,
+        } = self.list_locks().await?;
         let plan = |lock: LockInfo| {
             // The listing has already waited for the quorum of these partitions.
-            let lacks_quorum = stale.iter().chain(&unreachable).any(|span| span.contains(&lock.primary.0));
-            self.plan_lock(lock, rebuilt, if lacks_quorum { self.short_deadline() } else { self.deadline() })
+            let lacks_quorum = stale
+                .iter()
+                .chain(&unreachable)
+                .any(|span| span.contains(&lock.primary.0));
+            self.plan_lock(
+                lock,
+                rebuilt,
+                if lacks_quorum {
+                    self.short_deadline()
+                } else {
+                    self.deadline()
+                },
+            )
         };
-        let mut locks =
-            join_all(locks.into_iter().map(plan)).await.into_iter().collect::<Result<Vec<_>, _>>()?;
-        locks.retain(|planned| planned.lock.is_stuck || planned.lock.is_stale || planned.may_lose_atomicity);
+        let mut locks = join_all(locks.into_iter().map(plan))
+            .await
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()?;
+        locks.retain(|planned| {
+            planned.lock.is_stuck || planned.lock.is_stale || planned.may_lose_atomicity
+        });
         let timestamps = stream::iter(stale.clone()).map(|span| self.last_timestamp(span));
         let timestamps: Vec<_> = timestamps.buffered(QUERIES_IN_FLIGHT_MAX).collect().await;
         Ok(LockPlan {
@@ -95,8 +132,16 @@ impl Coordinator {
     /// Returns the closed timestamp of any replica of `span`. The replica has the writes or the locks of all commits up to that timestamp.
     async fn last_timestamp(&self, span: Span) -> Option<HybridTime> {
         let (key, deadline) = (self.slot_keys.key_in(&span), self.short_deadline());
-        let read =
-            || self.query(Query::Read { keys: vec![key.clone()], moment: None }, Freshness::Any, deadline);
+        let read = || {
+            self.query(
+                Query::Read {
+                    keys: vec![key.clone()],
+                    moment: None,
+                },
+                Freshness::Any,
+                deadline,
+            )
+        };
         match self.retry(deadline, read).await {
             Ok(Answer::Rows { closed, .. }) => Some(closed),
             _ => None,
@@ -112,7 +157,9 @@ impl Coordinator {
         let holder = lock.held_key().holder;
         let ask = |freshness| {
             let holder = &holder;
-            self.retry(deadline, move || self.query_decision(holder, freshness, deadline))
+            self.retry(deadline, move || {
+                self.query_decision(holder, freshness, deadline)
+            })
         };
         // A decision is final, so that of a surviving replica is as good as that of a quorum.
         let decision = match join(ask(Freshness::Linearizable), ask(Freshness::Any)).await {
@@ -125,8 +172,11 @@ impl Coordinator {
             (Err(error), _) if error.is_transient() => LockDecision::Unknown,
             (Err(error), _) => return Err(error),
         };
-        let is_rebuilt =
-            |key: &Key| self.route.group_of(&key.0).is_some_and(|group| rebuilt.contains(&group));
+        let is_rebuilt = |key: &Key| {
+            self.route
+                .group_of(&key.0)
+                .is_some_and(|group| rebuilt.contains(&group))
+        };
         let may_lose_atomicity = match decision {
             LockDecision::Committed => false,
             // A rebuilt primary may have lost the commit, and may have recorded an abort since.
@@ -135,13 +185,20 @@ impl Coordinator {
             LockDecision::Expired => is_rebuilt(&lock.primary) || is_rebuilt(&lock.key),
             LockDecision::Unknown => true,
         };
-        Ok(PlannedLock { lock, decision, may_lose_atomicity })
+        Ok(PlannedLock {
+            lock,
+            decision,
+            may_lose_atomicity,
+        })
     }
 
     pub(crate) async fn resolve_locks(&self, plan: &LockPlan) -> Result<usize, Error> {
         // A partition without a quorum accepts no resolution.
-        let resolvable: Vec<&PlannedLock> =
-            plan.locks.iter().filter(|planned| !planned.lock.is_stale).collect();
+        let resolvable: Vec<&PlannedLock> = plan
+            .locks
+            .iter()
+            .filter(|planned| !planned.lock.is_stale)
+            .collect();
         for locks in resolvable.chunks(LISTED_LOCKS_MAX) {
             join_all(locks.iter().map(|planned| self.resolve_planned(planned)))
                 .await
@@ -155,24 +212,35 @@ impl Coordinator {
     async fn resolve_planned(&self, planned: &PlannedLock) -> Result<(), Error> {
         let (held_key, deadline) = (planned.lock.held_key(), self.deadline());
         let of_quorum = self.retry(deadline, || self.abort_holder(&held_key, deadline));
-        let of_survivor =
-            self.retry(deadline, || self.query_decision(&held_key.holder, Freshness::Any, deadline));
+        let of_survivor = self.retry(deadline, || {
+            self.query_decision(&held_key.holder, Freshness::Any, deadline)
+        });
         let mut verdicts = join(of_quorum, of_survivor).await;
         if mutated("recovery/survivor-ignored") {
             verdicts.1 = Ok(None);
         }
         let committed = match verdicts {
             (Ok(verdict), _) | (_, Ok(Some(verdict))) => verdict.time_of(&held_key.holder),
-            (Err(error), _) if error.is_transient() && planned.decision == LockDecision::Unknown => None,
+            (Err(error), _)
+                if error.is_transient() && planned.decision == LockDecision::Unknown =>
+            {
+                None
+            }
             (Err(error), _) => return Err(error),
         };
         let HeldKey { key, holder } = held_key;
-        let finish = Resolution::Finish { attempt: holder, keys: [key.clone()].into(), committed };
+        let finish = Resolution::Finish {
+            attempt: holder,
+            keys: [key.clone()].into(),
+            committed,
+        };
         let deadline = self.deadline();
         // This step changes nothing, and makes a host demand the permission to administer.
         let step = Step::ExpireTickets { key, before: 0 };
         let send = || async {
-            let sent = self.send_with(finish.clone().into(), step.clone(), deadline).await;
+            let sent = self
+                .send_with(finish.clone().into(), step.clone(), deadline)
+                .await;
             sent.map(drop).map_err(Error::of_route)
         };
         self.retry(deadline, send).await

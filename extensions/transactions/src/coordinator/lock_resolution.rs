@@ -32,7 +32,10 @@ impl Coordinator {
         freshness: Freshness,
         deadline: Time,
     ) -> Result<Option<Verdict>, Error> {
-        match self.query(Query::Verdict(attempt.clone()), freshness, deadline).await? {
+        match self
+            .query(Query::Verdict(attempt.clone()), freshness, deadline)
+            .await?
+        {
             Answer::Verdict(verdict) => Ok(verdict),
             _ => Err(Error::unexpected()),
         }
@@ -40,11 +43,16 @@ impl Coordinator {
 
     /// Aborts the attempt unless it is decided, and returns the decision.
     pub(super) async fn abort(&self, attempt: &Attempt, deadline: Time) -> Result<Verdict, Error> {
-        self.ask_primary(Step::Abort(attempt.clone()), deadline).await
+        self.ask_primary(Step::Abort(attempt.clone()), deadline)
+            .await
     }
 
     /// Aborts the holder of a lock unless it is decided. The holder's timestamp is trusted, because the partition that granted the lock accepted it.
-    pub(super) async fn abort_holder(&self, held_key: &HeldKey, deadline: Time) -> Result<Verdict, Error> {
+    pub(super) async fn abort_holder(
+        &self,
+        held_key: &HeldKey,
+        deadline: Time,
+    ) -> Result<Verdict, Error> {
         self.observe_time(held_key.holder.name.created_at);
         self.abort(&held_key.holder, deadline).await
     }
@@ -59,11 +67,17 @@ impl Coordinator {
 
     /// Waits until the lock's holder is decided or the lock is gone, and aborts the holder after `lock_timeout`. Decisions are final, so
     /// they can be read from any replica.
-    pub(super) async fn resolve(&self, held_key: &HeldKey, deadline: Time) -> Result<LockOutcome, Error> {
+    pub(super) async fn resolve(
+        &self,
+        held_key: &HeldKey,
+        deadline: Time,
+    ) -> Result<LockOutcome, Error> {
         let abort_at = self.clock.now() + self.config.lock_timeout;
         let (mut polls, mut freshness) = (0_u32, Freshness::Any);
         loop {
-            let mut verdict = self.query_decision(&held_key.holder, Freshness::Any, deadline).await?;
+            let mut verdict = self
+                .query_decision(&held_key.holder, Freshness::Any, deadline)
+                .await?;
             if mutated("coordinator/undecided-taken-for-aborted") {
                 verdict = verdict.or(Some(Verdict::Aborted));
             }
@@ -84,7 +98,10 @@ impl Coordinator {
                 }
             }
             // A coordinator that gives up releases its locks without recording an abort in the primary.
-            if self.query(Query::Holds(held_key.clone()), freshness, deadline).await? == Answer::Holds(false)
+            if self
+                .query(Query::Holds(held_key.clone()), freshness, deadline)
+                .await?
+                == Answer::Holds(false)
             {
                 return Ok(LockOutcome::Gone(freshness));
             }

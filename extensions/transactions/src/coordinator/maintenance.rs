@@ -40,15 +40,31 @@ const fn exceeds(status: &TabletStatus, bytes_max: u64) -> bool {
 
 impl Coordinator {
     pub(crate) async fn usage(&self, key: Bytes, deadline: Time) -> Result<Usage, Error> {
-        match self.query(Query::Usage { key, now: self.wall() }, Freshness::Any, deadline).await? {
+        match self
+            .query(
+                Query::Usage {
+                    key,
+                    now: self.wall(),
+                },
+                Freshness::Any,
+                deadline,
+            )
+            .await?
+        {
             Answer::Usage(usage) => Ok(usage),
             _ => Err(Error::unexpected()),
         }
     }
 
     /// Checks all replicas on this host, and starts a job for each that needs a command. Returns the input of the next call.
-    pub(super) async fn maintain(self: &Arc<Self>, sequences: &Sequences, jobs: &mut Jobs) -> Sequences {
-        let Some((host, keys)) = self.route.hosted() else { return Sequences::new() };
+    pub(super) async fn maintain(
+        self: &Arc<Self>,
+        sequences: &Sequences,
+        jobs: &mut Jobs,
+    ) -> Sequences {
+        let Some((host, keys)) = self.route.hosted() else {
+            return Sequences::new();
+        };
         let mut tablets = self.usages(&keys).await;
         if self.evict_holds_if_full(&tablets).await {
             tablets = self.usages(&keys).await;
@@ -57,50 +73,85 @@ impl Coordinator {
 
         // A quarter of the budget is left for the writes until the next sweep.
         let budget = self.config.host_retention_bytes_max / 4 * 3;
-        let mut limit =
-            fair_limit(statuses().flat_map(|it| [it.history_bytes, it.outcome_bytes]).collect(), budget);
+        let mut limit = fair_limit(
+            statuses()
+                .flat_map(|it| [it.history_bytes, it.outcome_bytes])
+                .collect(),
+            budget,
+        );
         if mutated("maintenance/budget-ignored") {
             limit = None;
         }
-        let data_bytes: u64 = statuses().map(|status| status.data_bytes + status.held_bytes).sum();
-        let is_full = self.config.host_data_bytes_max.is_some_and(|bytes_max| data_bytes > bytes_max);
+        let data_bytes: u64 = statuses()
+            .map(|status| status.data_bytes + status.held_bytes)
+            .sum();
+        let is_full = self
+            .config
+            .host_data_bytes_max
+            .is_some_and(|bytes_max| data_bytes > bytes_max);
 
         for (key, usage) in &tablets {
             if let Some(limit) = limit.filter(|limit| exceeds(&usage.status, *limit)) {
-                jobs.start(Job::Trim(key.clone()), self.clone().trim(key.clone(), limit));
-            }
-            let step =
-                self.alarm_step(host, is_full, key, usage).or_else(|| expiry_step(key, usage, sequences));
-            if let Some(step) = step {
-                let this = self.clone();
                 jobs.start(
-                    Job::Maintain(key.clone()),
-                    async move { _ = this.send(step, this.deadline()).await },
+                    Job::Trim(key.clone()),
+                    self.clone().trim(key.clone(), limit),
                 );
             }
+            let step = self
+                .alarm_step(host, is_full, key, usage)
+                .or_else(|| expiry_step(key, usage, sequences));
+            if let Some(step) = step {
+                let this = self.clone();
+                jobs.start(Job::Maintain(key.clone()), async move {
+                    _ = this.send(step, this.deadline()).await
+                });
+            }
         }
-        tablets.into_iter().map(|(key, usage)| (key, usage.sequence)).collect()
+        tablets
+            .into_iter()
+            .map(|(key, usage)| (key, usage.sequence))
+            .collect()
     }
 
     async fn usages(&self, keys: &[Bytes]) -> Vec<(Bytes, Usage)> {
-        let usages = join_all(keys.iter().map(|key| self.usage(key.clone(), self.short_deadline()))).await;
-        keys.iter().zip(usages).filter_map(|(key, usage)| Some((key.clone(), usage.ok()?))).collect()
+        let usages = join_all(
+            keys.iter()
+                .map(|key| self.usage(key.clone(), self.short_deadline())),
+        )
+        .await;
+        keys.iter()
+            .zip(usages)
+            .filter_map(|(key, usage)| Some((key.clone(), usage.ok()?)))
+            .collect()
     }
 
     /// Ends the readers' holds if only held versions make this host exceed its limit, so that no reader stops the writes. Returns true in
     /// that case.
     async fn evict_holds_if_full(&self, tablets: &[(Bytes, Usage)]) -> bool {
         let sum = |bytes: fn(&TabletStatus) -> u64| {
-            tablets.iter().map(|(_, usage)| bytes(&usage.status)).sum::<u64>()
+            tablets
+                .iter()
+                .map(|(_, usage)| bytes(&usage.status))
+                .sum::<u64>()
         };
-        let (data, held) = (sum(|status| status.data_bytes), sum(|status| status.held_bytes));
-        if !self.config.host_data_bytes_max.is_some_and(|bytes_max| (data..data + held).contains(&bytes_max))
+        let (data, held) = (
+            sum(|status| status.data_bytes),
+            sum(|status| status.held_bytes),
+        );
+        if !self
+            .config
+            .host_data_bytes_max
+            .is_some_and(|bytes_max| (data..data + held).contains(&bytes_max))
         {
             return false;
         }
-        let holding = tablets.iter().filter(|(_, usage)| usage.status.held_bytes > 0);
-        join_all(holding.map(|(key, _)| self.send(Step::EvictHolds(key.clone()), self.short_deadline())))
-            .await;
+        let holding = tablets
+            .iter()
+            .filter(|(_, usage)| usage.status.held_bytes > 0);
+        join_all(
+            holding.map(|(key, _)| self.send(Step::EvictHolds(key.clone()), self.short_deadline())),
+        )
+        .await;
         true
     }
 
@@ -108,11 +159,26 @@ impl Coordinator {
     fn alarm_step(&self, host: NodeId, is_full: bool, key: &Bytes, usage: &Usage) -> Option<Step> {
         let now = self.wall();
         let is_due = match usage.alarms.get(&host) {
-            Some(lease) => !is_full || Lease { duration_ms: lease.duration_ms / 2, ..*lease }.is_expired(now),
+            Some(lease) => {
+                !is_full
+                    || Lease {
+                        duration_ms: lease.duration_ms / 2,
+                        ..*lease
+                    }
+                    .is_expired(now)
+            }
             None => is_full,
         };
-        let lease_ms = if is_full { millis(self.config.lease()) } else { 0 };
-        is_due.then(|| Step::Alarm { key: key.clone(), host, lease_ms })
+        let lease_ms = if is_full {
+            millis(self.config.lease())
+        } else {
+            0
+        };
+        is_due.then(|| Step::Alarm {
+            key: key.clone(),
+            host,
+            lease_ms,
+        })
     }
 
     /// Collects the oldest history and outcomes of a partition until both are within `bytes_max`. One command removes a limited number.
@@ -124,10 +190,18 @@ impl Coordinator {
             ..limits
         };
         // Concurrent writes keep a busy partition slightly above the limit, so the number of commands is fixed in advance.
-        let Ok(Usage { status, .. }) = self.usage(key.clone(), deadline).await else { return };
-        let excess = status.history_bytes.max(status.outcome_bytes).saturating_sub(bytes_max);
+        let Ok(Usage { status, .. }) = self.usage(key.clone(), deadline).await else {
+            return;
+        };
+        let excess = status
+            .history_bytes
+            .max(status.outcome_bytes)
+            .saturating_sub(bytes_max);
         for _ in 0..excess.div_ceil(COLLECTED_BYTES_MIN) {
-            let is_sent = self.execute_with(Step::Collect(key.clone()), limits, deadline).await.is_ok();
+            let is_sent = self
+                .execute_with(Step::Collect(key.clone()), limits, deadline)
+                .await
+                .is_ok();
             let usage = self.usage(key.clone(), deadline).await;
             if !is_sent || !usage.is_ok_and(|usage| exceeds(&usage.status, bytes_max)) {
                 return;
@@ -139,9 +213,10 @@ impl Coordinator {
 /// Returns the step that removes the tickets that were not renewed since the previous sweep, or the expired leases, if there are any.
 fn expiry_step(key: &Bytes, usage: &Usage, sequences: &Sequences) -> Option<Step> {
     match sequences.get(key).zip(usage.oldest_renewal) {
-        Some((sequence, oldest)) if oldest <= *sequence => {
-            Some(Step::ExpireTickets { key: key.clone(), before: sequence.saturating_add(1) })
-        }
+        Some((sequence, oldest)) if oldest <= *sequence => Some(Step::ExpireTickets {
+            key: key.clone(),
+            before: sequence.saturating_add(1),
+        }),
         _ => usage.has_expired_lease.then(|| Step::Collect(key.clone())),
     }
 }
@@ -160,7 +235,10 @@ mod tests {
             let budget = random.below(400);
             let sum_at = |limit: u64| sizes.iter().map(|size| *size.min(&limit)).sum::<u64>();
             match fair_limit(sizes.clone(), budget) {
-                Some(limit) => assert!(sum_at(limit) <= budget && sum_at(limit + 1) > budget, "{sizes:?}"),
+                Some(limit) => assert!(
+                    sum_at(limit) <= budget && sum_at(limit + 1) > budget,
+                    "{sizes:?}"
+                ),
                 None => assert!(sum_at(u64::MAX) <= budget, "{sizes:?}"),
             }
         }

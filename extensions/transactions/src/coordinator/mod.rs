@@ -19,9 +19,9 @@ mod turns;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::internal::{lock};
 use bytes::Bytes;
 use consensus_api::internal::Backoff;
+use consensus_api::internal::lock;
 use consensus_api::{Clock, GroupId, Prng, Time};
 use quorate_partitions::{Error as RouteError, Span};
 use smallvec::SmallVec;
@@ -51,10 +51,12 @@ type ByGroup<L> = SmallVec<[(GroupId, L); 2]>;
 
 /// Returns the list of `group`, and inserts an empty list if there is none.
 fn entry<L: Default>(groups: &mut ByGroup<L>, group: GroupId) -> &mut L {
-    let at = groups.binary_search_by_key(&group, |(group, _)| *group).unwrap_or_else(|at| {
-        groups.insert(at, (group, L::default()));
-        at
-    });
+    let at = groups
+        .binary_search_by_key(&group, |(group, _)| *group)
+        .unwrap_or_else(|at| {
+            groups.insert(at, (group, L::default()));
+            at
+        });
     &mut groups[at].1
 }
 
@@ -132,7 +134,11 @@ impl Coordinator {
     }
 
     pub(crate) fn name(&self, primary: Bytes) -> TransactionName {
-        TransactionName { created_at: self.now(), nonce: self.roll(), primary }
+        TransactionName {
+            created_at: self.now(),
+            nonce: self.roll(),
+            primary,
+        }
     }
 
     fn group_of(&self, key: &[u8]) -> Result<GroupId, Error> {
@@ -161,7 +167,9 @@ impl Coordinator {
     async fn send(&self, step: Step, deadline: Time) -> Result<Reply, RouteError> {
         let key = step.keys().next().filter(|_| !self.outbox.is_empty());
         let group = key.and_then(|key| self.route.group_of(key));
-        let batch = group.map(|group| self.outbox.take(group)).unwrap_or_default();
+        let batch = group
+            .map(|group| self.outbox.take(group))
+            .unwrap_or_default();
         self.send_with(batch, step, deadline).await
     }
 
@@ -177,7 +185,10 @@ impl Coordinator {
             step,
         };
         let reply = self.propose(command, deadline).await?;
-        batch.settlements.iter().for_each(|settlement| self.count_finished(settlement));
+        batch
+            .settlements
+            .iter()
+            .for_each(|settlement| self.count_finished(settlement));
         match &reply {
             Reply::Prepared(time) => self.observe_time(*time),
             Reply::Decided(verdict) => self.observe_verdict(verdict),
@@ -187,10 +198,13 @@ impl Coordinator {
     }
 
     async fn propose(&self, command: Command, deadline: Time) -> Result<Reply, RouteError> {
-        let timeout_error =
-            || RouteError::OutcomeUnknown { reason: "the partition did not respond in time".into() };
+        let timeout_error = || RouteError::OutcomeUnknown {
+            reason: "the partition did not respond in time".into(),
+        };
         let deadline = deadline.max(self.short_deadline());
-        within(&*self.clock, deadline, self.route.propose(command)).await.ok_or_else(timeout_error)?
+        within(&*self.clock, deadline, self.route.propose(command))
+            .await
+            .ok_or_else(timeout_error)?
     }
 
     /// Proposes an idempotent step whose response is [`Reply::Done`].
@@ -209,8 +223,16 @@ impl Coordinator {
     /// Proposes an idempotent step, and converts a rejection into an error.
     async fn reply_to(&self, step: Step, limits: Limits, deadline: Time) -> Result<Reply, Error> {
         let timestamp = step.time();
-        let command = Command { limits, resolutions: Vec::new(), step };
-        match self.propose(command, deadline).await.map_err(Error::of_route)? {
+        let command = Command {
+            limits,
+            resolutions: Vec::new(),
+            step,
+        };
+        match self
+            .propose(command, deadline)
+            .await
+            .map_err(Error::of_route)?
+        {
             Reply::ClockAhead(refused) => Err(self.clock_error(refused)),
             Reply::Refused(refusal) => Err(Error::of_refusal(refusal, timestamp)),
             reply => Ok(reply),
@@ -228,7 +250,12 @@ impl Coordinator {
         }
     }
 
-    async fn query(&self, query: Query, freshness: Freshness, deadline: Time) -> Result<Answer, Error> {
+    async fn query(
+        &self,
+        query: Query,
+        freshness: Freshness,
+        deadline: Time,
+    ) -> Result<Answer, Error> {
         let deadline = deadline.max(self.short_deadline());
         let response = within(&*self.clock, deadline, self.route.query(query, freshness)).await;
         let response = response
@@ -271,11 +298,19 @@ impl Coordinator {
             self.backoff(retries).await;
         }
         *tries = tries.saturating_add(1);
-        if self.clock.now() < deadline { Ok(()) } else { Err(error) }
+        if self.clock.now() < deadline {
+            Ok(())
+        } else {
+            Err(error)
+        }
     }
 
     /// Retries `work` after transient errors, until the deadline.
-    pub(crate) async fn retry<T, F>(&self, deadline: Time, mut work: impl FnMut() -> F) -> Result<T, Error>
+    pub(crate) async fn retry<T, F>(
+        &self,
+        deadline: Time,
+        mut work: impl FnMut() -> F,
+    ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {

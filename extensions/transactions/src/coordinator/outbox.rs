@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::{GroupId, Time};
 use quorate_partitions::KeyRange;
 use smallvec::{SmallVec, smallvec};
@@ -66,7 +66,10 @@ pub(super) struct ResolutionBatch {
 
 impl From<Resolution> for ResolutionBatch {
     fn from(resolution: Resolution) -> Self {
-        Self { resolutions: vec![resolution], settlements: SmallVec::new() }
+        Self {
+            resolutions: vec![resolution],
+            settlements: SmallVec::new(),
+        }
     }
 }
 
@@ -77,29 +80,57 @@ pub(super) struct Settlement {
 }
 
 fn bytes_of(resolution: &Resolution) -> usize {
-    let primary =
-        if let Resolution::Finish { attempt, .. } = resolution { attempt.name.primary.len() } else { 0 };
+    let primary = if let Resolution::Finish { attempt, .. } = resolution {
+        attempt.name.primary.len()
+    } else {
+        0
+    };
     RESOLUTION_BYTES
         + primary
-        + resolution.keys().iter().map(|key| key.len() + size_of::<Bytes>()).sum::<usize>()
+        + resolution
+            .keys()
+            .iter()
+            .map(|key| key.len() + size_of::<Bytes>())
+            .sum::<usize>()
 }
 
 impl Outbox {
-    fn push(&self, group: GroupId, resolution: Resolution, settlement: Option<Arc<Settlement>>, due: Time) {
+    fn push(
+        &self,
+        group: GroupId,
+        resolution: Resolution,
+        settlement: Option<Arc<Settlement>>,
+        due: Time,
+    ) {
         let mut queues = lock(&self.queues);
-        let Queues { by_group, bytes, flush_at } = &mut *queues;
+        let Queues {
+            by_group,
+            bytes,
+            flush_at,
+        } = &mut *queues;
         if *bytes >= OUTBOX_BYTES_MAX {
             return;
         }
-        let queue = by_group.entry(group).or_insert(Queue { due, resolutions: VecDeque::new() });
+        let queue = by_group.entry(group).or_insert(Queue {
+            due,
+            resolutions: VecDeque::new(),
+        });
         queue.due = queue.due.min(due);
         let is_repeated = |(queued, _): &(Resolution, _)| match (queued, &resolution) {
-            (Resolution::Finish { attempt: one, .. }, Resolution::Finish { attempt: other, .. }) => {
-                one == other
-            }
+            (
+                Resolution::Finish { attempt: one, .. },
+                Resolution::Finish { attempt: other, .. },
+            ) => one == other,
             _ => false,
         };
-        if settlement.is_some() || !queue.resolutions.iter().rev().take(SEARCHED_MAX).any(is_repeated) {
+        if settlement.is_some()
+            || !queue
+                .resolutions
+                .iter()
+                .rev()
+                .take(SEARCHED_MAX)
+                .any(is_repeated)
+        {
             *bytes += bytes_of(&resolution);
             queue.resolutions.push_back((resolution, settlement));
         }
@@ -117,7 +148,9 @@ impl Outbox {
     pub(super) fn take(&self, group: GroupId) -> ResolutionBatch {
         let mut queues = lock(&self.queues);
         let (mut batch, mut bytes) = (ResolutionBatch::default(), 0);
-        let Some(queue) = queues.by_group.get_mut(&group) else { return batch };
+        let Some(queue) = queues.by_group.get_mut(&group) else {
+            return batch;
+        };
         while bytes < BATCH_BYTES_MAX
             && let Some((resolution, settlement)) = queue.resolutions.pop_front()
         {
@@ -135,10 +168,17 @@ impl Outbox {
     /// Returns the groups whose resolutions are due, and the next flush deadline.
     fn due(&self, now: Time) -> (Vec<GroupId>, Option<Time>) {
         let mut queues = lock(&self.queues);
-        queues.by_group.retain(|_, queue| !queue.resolutions.is_empty());
+        queues
+            .by_group
+            .retain(|_, queue| !queue.resolutions.is_empty());
         // Keep the flush deadline even if its resolutions were piggybacked. Otherwise every new resolution would wake the flush task.
         let pending = queues.flush_at.filter(|flush_at| *flush_at > now);
-        queues.flush_at = queues.by_group.values().map(|queue| queue.due).chain(pending).min();
+        queues.flush_at = queues
+            .by_group
+            .values()
+            .map(|queue| queue.due)
+            .chain(pending)
+            .min();
         let due = queues.by_group.iter().filter(|(_, queue)| queue.due <= now);
         (due.map(|(group, _)| *group).collect(), queues.flush_at)
     }
@@ -158,32 +198,58 @@ impl Coordinator {
 
     /// Queues the commit of the attempt's prepared writes, and the release of its locks on `keys` and `ranges`. The primary is notified
     /// once all partitions have finished.
-    pub(super) fn finish_commit(&self, attempt: &Attempt, keys: Keys, ranges: &[KeyRange], time: HybridTime) {
+    pub(super) fn finish_commit(
+        &self,
+        attempt: &Attempt,
+        keys: Keys,
+        ranges: &[KeyRange],
+        time: HybridTime,
+    ) {
         if keys.is_empty() && ranges.is_empty() {
             return;
         }
         let groups = self.locked_keys(keys, ranges).unwrap_or_default();
         let unfinished = AtomicUsize::new(groups.len());
-        let settlement = Arc::new(Settlement { name: attempt.name.clone(), unfinished });
+        let settlement = Arc::new(Settlement {
+            name: attempt.name.clone(),
+            unfinished,
+        });
         for (group, keys) in groups {
-            let resolution = Resolution::Finish { attempt: attempt.clone(), keys, committed: Some(time) };
-            self.outbox.push(group, resolution, Some(settlement.clone()), self.clock.now() + FLUSH_DELAY);
+            let resolution = Resolution::Finish {
+                attempt: attempt.clone(),
+                keys,
+                committed: Some(time),
+            };
+            self.outbox.push(
+                group,
+                resolution,
+                Some(settlement.clone()),
+                self.clock.now() + FLUSH_DELAY,
+            );
         }
     }
 
     /// Queues the commit of another coordinator's attempt, only in the partition in which its lock was found.
     pub(super) fn finish_foreign_commit(&self, HeldKey { key, holder }: HeldKey, time: HybridTime) {
         if let Ok(group) = self.group_of(&key) {
-            let resolution =
-                Resolution::Finish { attempt: holder, keys: smallvec![key], committed: Some(time) };
-            self.outbox.push(group, resolution, None, self.clock.now() + FLUSH_DELAY);
+            let resolution = Resolution::Finish {
+                attempt: holder,
+                keys: smallvec![key],
+                committed: Some(time),
+            };
+            self.outbox
+                .push(group, resolution, None, self.clock.now() + FLUSH_DELAY);
         }
     }
 
     /// Releases the attempt's locks without delay. The primary may have no record of this abort, in which case other requests wait for the locks.
     pub(super) fn finish_abort(&self, attempt: &Attempt, keys: Keys, ranges: &[KeyRange]) {
         for (group, keys) in self.locked_keys(keys, ranges).unwrap_or_default() {
-            let resolution = Resolution::Finish { attempt: attempt.clone(), keys, committed: None };
+            let resolution = Resolution::Finish {
+                attempt: attempt.clone(),
+                keys,
+                committed: None,
+            };
             self.outbox.push(group, resolution, None, self.clock.now());
         }
     }
@@ -192,7 +258,12 @@ impl Coordinator {
         let mut is_last = unfinished.fetch_sub(1, Ordering::AcqRel) == 1;
         is_last |= mutated("coordinator/settled-by-the-first");
         if is_last && let Ok(group) = self.group_of(&name.primary) {
-            self.outbox.push(group, Resolution::Settle(name.clone()), None, self.clock.now() + FLUSH_DELAY);
+            self.outbox.push(
+                group,
+                Resolution::Settle(name.clone()),
+                None,
+                self.clock.now() + FLUSH_DELAY,
+            );
         }
     }
 
@@ -215,12 +286,20 @@ impl Coordinator {
                     in_flight.join_next().await;
                 }
                 let batch = self.outbox.take(group);
-                let Some(key) = batch.resolutions.iter().flat_map(Resolution::keys).next().cloned() else {
+                let Some(key) = batch
+                    .resolutions
+                    .iter()
+                    .flat_map(Resolution::keys)
+                    .next()
+                    .cloned()
+                else {
                     continue;
                 };
                 let this = self.clone();
-                in_flight
-                    .spawn(async move { this.send_with(batch, Step::Collect(key), this.deadline()).await });
+                in_flight.spawn(async move {
+                    this.send_with(batch, Step::Collect(key), this.deadline())
+                        .await
+                });
             }
         }
     }
@@ -235,9 +314,18 @@ mod tests {
     #[test]
     fn outbox_piggybacked_resolutions_wake_flush_task_once_per_delay() {
         let (outbox, group) = (Outbox::default(), GroupId(1));
-        let name = TransactionName { created_at: HybridTime::ZERO, nonce: 0, primary: Bytes::new() };
+        let name = TransactionName {
+            created_at: HybridTime::ZERO,
+            nonce: 0,
+            primary: Bytes::new(),
+        };
         let notifies_at = |now: Time| {
-            outbox.push(group, Resolution::Settle(name.clone()), None, now + FLUSH_DELAY);
+            outbox.push(
+                group,
+                Resolution::Settle(name.clone()),
+                None,
+                now + FLUSH_DELAY,
+            );
             assert_eq!(outbox.take(group).resolutions.len(), 1);
             outbox.notify.notified().now_or_never().is_some()
         };
@@ -248,7 +336,12 @@ mod tests {
         assert_eq!(outbox.due(flush_at), (Vec::new(), None));
         assert!(notifies_at(flush_at));
 
-        outbox.push(group, Resolution::Settle(name.clone()), None, flush_at + 2 * FLUSH_DELAY);
+        outbox.push(
+            group,
+            Resolution::Settle(name.clone()),
+            None,
+            flush_at + 2 * FLUSH_DELAY,
+        );
         assert_eq!(
             outbox.due(flush_at + FLUSH_DELAY).0,
             [],

@@ -31,15 +31,28 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<Version, Error> {
         loop {
-            let (closed, mut rows) = self.read_newest_rows(vec![key.clone()], freshness, deadline).await?;
+            let (closed, mut rows) = self
+                .read_newest_rows(vec![key.clone()], freshness, deadline)
+                .await?;
             self.check_closed(closed)?;
-            let Row { key, version, intent } = rows.pop().ok_or_else(Error::unexpected)?;
-            let Some((holder, write)) = intent else { return Ok(version) };
-            match self.resolve_and_release(HeldKey { key, holder }, deadline).await? {
+            let Row {
+                key,
+                version,
+                intent,
+            } = rows.pop().ok_or_else(Error::unexpected)?;
+            let Some((holder, write)) = intent else {
+                return Ok(version);
+            };
+            match self
+                .resolve_and_release(HeldKey { key, holder }, deadline)
+                .await?
+            {
                 LockOutcome::Committed(time) => return Ok(Version::written(write, time)),
                 LockOutcome::Aborted => return Ok(version),
                 // The lock was released meanwhile, so the row is stale. Read the key again.
-                LockOutcome::Gone(_) if self.clock.now() >= deadline => return Err(Error::Conflict),
+                LockOutcome::Gone(_) if self.clock.now() >= deadline => {
+                    return Err(Error::Conflict);
+                }
                 LockOutcome::Gone(needed) => freshness = freshness.max(needed),
             }
         }
@@ -51,7 +64,10 @@ impl Coordinator {
         freshness: Freshness,
         deadline: Time,
     ) -> Result<(HybridTime, Vec<Row>), Error> {
-        match self.query(Query::Read { keys, moment: None }, freshness, deadline).await? {
+        match self
+            .query(Query::Read { keys, moment: None }, freshness, deadline)
+            .await?
+        {
             Answer::Rows { closed, rows } => Ok((closed, rows)),
             _ => Err(Error::unexpected()),
         }
@@ -60,12 +76,18 @@ impl Coordinator {
     /// Splits `keys` into batches that each fit one query.
     fn batches(&self, keys: &[Bytes]) -> Result<Vec<Vec<Bytes>>, Error> {
         let groups: ByGroup<Vec<_>> = self.by_group(keys.iter().cloned(), |key| key)?;
-        Ok(groups.iter().flat_map(|(_, keys)| keys.chunks(QUERY_KEYS_MAX)).map(<[Bytes]>::to_vec).collect())
+        Ok(groups
+            .iter()
+            .flat_map(|(_, keys)| keys.chunks(QUERY_KEYS_MAX))
+            .map(<[Bytes]>::to_vec)
+            .collect())
     }
 
     /// Reads `keys` at a timestamp that includes every commit to them that was acknowledged before this call.
     pub(crate) async fn read(&self, keys: &[Bytes], deadline: Time) -> Result<View, Error> {
-        let view = self.retry(deadline, || self.try_read(keys, deadline)).await?;
+        let view = self
+            .retry(deadline, || self.try_read(keys, deadline))
+            .await?;
         if mutated("coordinator/reader-does-not-wait") {
             return Ok(view);
         }
@@ -79,23 +101,28 @@ impl Coordinator {
             upper_bound
         } else {
             let queries = self.batches(keys)?.into_iter();
-            let queries = queries.map(|keys| self.read_newest_rows(keys, Freshness::Linearizable, deadline));
+            let queries =
+                queries.map(|keys| self.read_newest_rows(keys, Freshness::Linearizable, deadline));
             let responses = try_join_all(queries).await?;
             if let [(closed, rows)] = responses.as_slice()
                 && rows.iter().all(|row| row.intent.is_none())
             {
                 return Ok(View::new(
                     *closed,
-                    rows.iter().map(|row| (row.key.clone(), row.version.clone())).collect(),
+                    rows.iter()
+                        .map(|row| (row.key.clone(), row.version.clone()))
+                        .collect(),
                 ));
             }
             self.current_timestamp(responses, deadline).await?
         };
-        self.try_read_at(timestamp, keys, deadline).await.map_err(|error| match error {
-            // The versions at the chosen timestamp were garbage-collected. A retry chooses a newer timestamp.
-            Error::Collected { .. } => Error::Conflict,
-            other => other,
-        })
+        self.try_read_at(timestamp, keys, deadline)
+            .await
+            .map_err(|error| match error {
+                // The versions at the chosen timestamp were garbage-collected. A retry chooses a newer timestamp.
+                Error::Collected { .. } => Error::Conflict,
+                other => other,
+            })
     }
 
     /// Returns the highest of the partitions' closed timestamps and the timestamps of commits that they have prepared but not yet finished.
@@ -104,24 +131,43 @@ impl Coordinator {
         responses: Vec<(HybridTime, Vec<Row>)>,
         deadline: Time,
     ) -> Result<HybridTime, Error> {
-        let closed = responses.iter().map(|(closed, _)| *closed).max().unwrap_or_default();
+        let closed = responses
+            .iter()
+            .map(|(closed, _)| *closed)
+            .max()
+            .unwrap_or_default();
         let rows = responses.into_iter().flat_map(|(_, rows)| rows);
-        let mut holders: BTreeMap<_, _> = rows.filter_map(|row| Some((row.intent?.0, row.key))).collect();
+        let mut holders: BTreeMap<_, _> = rows
+            .filter_map(|row| Some((row.intent?.0, row.key)))
+            .collect();
         if mutated("coordinator/unfinished-commit-missed") {
             holders.clear();
         }
-        let queries =
-            holders.into_iter().map(|(holder, key)| self.commit_time(HeldKey { key, holder }, deadline));
-        Ok(try_join_all(queries).await?.into_iter().flatten().fold(closed, HybridTime::max))
+        let queries = holders
+            .into_iter()
+            .map(|(holder, key)| self.commit_time(HeldKey { key, holder }, deadline));
+        Ok(try_join_all(queries)
+            .await?
+            .into_iter()
+            .flatten()
+            .fold(closed, HybridTime::max))
     }
 
     /// Returns the commit timestamp of the lock's holder, or `None` if the holder has not committed.
-    async fn commit_time(&self, held_key: HeldKey, deadline: Time) -> Result<Option<HybridTime>, Error> {
-        match self.query_decision(&held_key.holder, Freshness::Linearizable, deadline).await? {
+    async fn commit_time(
+        &self,
+        held_key: HeldKey,
+        deadline: Time,
+    ) -> Result<Option<HybridTime>, Error> {
+        match self
+            .query_decision(&held_key.holder, Freshness::Linearizable, deadline)
+            .await?
+        {
             // The primary's record has expired. Retry the read of the lock's partition once the lock is gone.
-            Some(Verdict::Forgotten { .. }) => {
-                self.resolve(&held_key, deadline).await.and(Err(Error::Conflict))
-            }
+            Some(Verdict::Forgotten { .. }) => self
+                .resolve(&held_key, deadline)
+                .await
+                .and(Err(Error::Conflict)),
             verdict => Ok(verdict.and_then(|verdict| verdict.time_of(&held_key.holder))),
         }
     }
@@ -132,7 +178,8 @@ impl Coordinator {
         keys: &[Bytes],
         deadline: Time,
     ) -> Result<View, Error> {
-        self.retry(deadline, || self.try_read_at(timestamp, keys, deadline)).await
+        self.retry(deadline, || self.try_read_at(timestamp, keys, deadline))
+            .await
     }
 
     pub(super) async fn try_read_at(
@@ -141,9 +188,14 @@ impl Coordinator {
         keys: &[Bytes],
         deadline: Time,
     ) -> Result<View, Error> {
-        let queries =
-            self.batches(keys)?.into_iter().map(|keys| self.read_batch_at(timestamp, keys, deadline));
-        Ok(View::new(timestamp, try_join_all(queries).await?.into_iter().flatten().collect()))
+        let queries = self
+            .batches(keys)?
+            .into_iter()
+            .map(|keys| self.read_batch_at(timestamp, keys, deadline));
+        Ok(View::new(
+            timestamp,
+            try_join_all(queries).await?.into_iter().flatten().collect(),
+        ))
     }
 
     /// Reads keys of one partition at `timestamp`. Waits only for locks that existed when `timestamp` was closed, so writers cannot
@@ -157,12 +209,18 @@ impl Coordinator {
         let mut versions = Vec::with_capacity(keys.len());
         let mut freshness = Freshness::Any;
         loop {
-            let query = Query::Read { keys: std::mem::take(&mut keys), moment: Some(timestamp) };
-            let Answer::Rows { rows, .. } = self.query_at(timestamp, query, freshness, deadline).await?
+            let query = Query::Read {
+                keys: std::mem::take(&mut keys),
+                moment: Some(timestamp),
+            };
+            let Answer::Rows { rows, .. } =
+                self.query_at(timestamp, query, freshness, deadline).await?
             else {
                 return Err(Error::unexpected());
             };
-            let decided = rows.into_iter().map(|row| self.resolve_row_at(timestamp, row, deadline));
+            let decided = rows
+                .into_iter()
+                .map(|row| self.resolve_row_at(timestamp, row, deadline));
             for (key, version) in try_join_all(decided).await? {
                 match version {
                     Ok(version) => versions.push((key, version)),
@@ -202,14 +260,27 @@ impl Coordinator {
         match answer {
             // The `Close` reached only 1 half of a partition that was split meanwhile.
             Answer::Open => Err(Error::unavailable("the partition was split")),
-            Answer::Collected(oldest) => Err(Error::Collected { moment: timestamp, oldest }),
+            Answer::Collected(oldest) => Err(Error::Collected {
+                moment: timestamp,
+                oldest,
+            }),
             answer => Ok(answer),
         }
     }
 
     async fn close(&self, key: Bytes, timestamp: HybridTime, deadline: Time) -> Result<(), Error> {
         self.wait_for(timestamp, deadline).await?;
-        match self.send(Step::Close { key, moment: timestamp }, deadline).await.map_err(Error::of_route)? {
+        match self
+            .send(
+                Step::Close {
+                    key,
+                    moment: timestamp,
+                },
+                deadline,
+            )
+            .await
+            .map_err(Error::of_route)?
+        {
             Reply::Done => Ok(()),
             Reply::ClockAhead(refused) => Err(self.clock_error(refused)),
             _ => Err(Error::unexpected()),
@@ -223,8 +294,14 @@ impl Coordinator {
         row: Row,
         deadline: Time,
     ) -> Result<(Bytes, Result<Version, Freshness>), Error> {
-        let Row { key, version, intent } = row;
-        let Some((holder, write)) = intent else { return Ok((key, Ok(version))) };
+        let Row {
+            key,
+            version,
+            intent,
+        } = row;
+        let Some((holder, write)) = intent else {
+            return Ok((key, Ok(version)));
+        };
         let held_key = HeldKey { key, holder };
         let version = match self.resolve(&held_key, deadline).await? {
             LockOutcome::Committed(time) if time <= timestamp => Ok(Version::written(write, time)),

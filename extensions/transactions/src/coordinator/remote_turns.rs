@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use consensus_api::internal::lock;
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::{Clock, Time};
 use futures::FutureExt;
 use futures::channel::oneshot;
@@ -23,7 +23,9 @@ use crate::coordinator::{Coordinator, Turns};
 use crate::mutation::mutated;
 use crate::protocol::{Commit, Reply, Verdict};
 use crate::route::TurnHost;
-use crate::turn_protocol::{AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse};
+use crate::turn_protocol::{
+    AttemptFailure, Claim, Grant, Proposal, TurnAction, TurnRequest, TurnResponse,
+};
 
 /// Maximum number of a table's transactions that wait on hosts. A connection has 128 requests in progress by default, and the transactions
 /// that hold turns need some of them.
@@ -40,7 +42,10 @@ pub(super) struct RemoteQueues {
 
 impl Default for RemoteQueues {
     fn default() -> Self {
-        Self { keys: Mutex::default(), waiting: Arc::new(Semaphore::new(WAITING_MAX)) }
+        Self {
+            keys: Mutex::default(),
+            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
+        }
     }
 }
 
@@ -76,7 +81,15 @@ struct Channel {
 
 impl Channel {
     async fn request(&self, action: TurnAction) -> Result<TurnResponse, RouteError> {
-        self.host.request(TurnRequest { run: self.run, action }, self.clock.now() + self.timeout).await
+        self.host
+            .request(
+                TurnRequest {
+                    run: self.run,
+                    action,
+                },
+                self.clock.now() + self.timeout,
+            )
+            .await
     }
 }
 
@@ -101,8 +114,16 @@ impl Coordinator {
     pub(super) fn begin_remote_run(&self, key: &Bytes) -> Option<RemoteRun> {
         let host = self.route.turn_host(key)?;
         let (clock, timeout) = (self.clock.clone(), self.config.lock_timeout * 2);
-        let channel = Channel { host, run: self.roll(), clock, timeout };
-        Some(RemoteRun { channel, runtime: Some(self.runtime.clone()) })
+        let channel = Channel {
+            host,
+            run: self.roll(),
+            clock,
+            timeout,
+        };
+        Some(RemoteRun {
+            channel,
+            runtime: Some(self.runtime.clone()),
+        })
     }
 
     /// Waits for the turn of `key`. Returns `None` if the transaction should continue without that turn.
@@ -117,24 +138,55 @@ impl Coordinator {
         let timeout = self.config.lock_timeout / RENEWALS_PER_TIMEOUT;
         let grant = loop {
             let age = self.clock.now().since(started);
-            match run.channel.request(TurnAction::Take { key: key.clone(), claim, age, timeout }).await {
+            match run
+                .channel
+                .request(TurnAction::Take {
+                    key: key.clone(),
+                    claim,
+                    age,
+                    timeout,
+                })
+                .await
+            {
                 Ok(TurnResponse::Waiting) => {}
                 Ok(TurnResponse::Granted(grant)) => break Ok(Some(grant)),
                 other => break other.map(|_| None),
             }
         };
-        self.remote_queues.record(&key, matches!(grant, Ok(Some(_))));
-        let Some(Grant { ticket, value, pending }) = grant? else { return Ok(None) };
+        self.remote_queues
+            .record(&key, matches!(grant, Ok(Some(_))));
+        let Some(Grant {
+            ticket,
+            value,
+            pending,
+        }) = grant?
+        else {
+            return Ok(None);
+        };
         // The signal sends its request only if the transaction waits for it.
         let channel = run.channel.clone();
         let is_valid = async move {
-            matches!(channel.request(TurnAction::AwaitPrevious(key)).await, Ok(TurnResponse::Awaited(true)))
+            matches!(
+                channel.request(TurnAction::AwaitPrevious(key)).await,
+                Ok(TurnResponse::Awaited(true))
+            )
         };
         let committed = is_valid.boxed().shared();
-        let pending =
-            pending.map(|written| Arc::new(PendingCommit { written, sent: committed.clone(), committed }));
+        let pending = pending.map(|written| {
+            Arc::new(PendingCommit {
+                written,
+                sent: committed.clone(),
+                committed,
+            })
+        });
         let (expires, handoff) = (self.clock.now() + claim.duration, oneshot::channel().0);
-        Ok(Some(Turn { ticket, expires, value, pending: pending.into_iter().collect(), handoff }))
+        Ok(Some(Turn {
+            ticket,
+            expires,
+            value,
+            pending: pending.into_iter().collect(),
+            handoff,
+        }))
     }
 
     /// Runs a commit attempt on the host that holds the transaction's turns, and gives up the turns.
@@ -148,7 +200,11 @@ impl Coordinator {
             return self.run_attempt(proposal, turns, deadline).await;
         };
         let (is_exclusive, accepted) = (turns.is_exclusive, self.accepted_time());
-        let action = TurnAction::Commit { proposal: Box::new(proposal.clone()), is_exclusive, accepted };
+        let action = TurnAction::Commit {
+            proposal: Box::new(proposal.clone()),
+            is_exclusive,
+            accepted,
+        };
         let decided = match run.channel.request(action).await {
             Ok(TurnResponse::Attempted(decided)) => {
                 run.runtime = None;
@@ -156,13 +212,16 @@ impl Coordinator {
             }
             // The host has not run the attempt, for example because the request is too large. The tickets are valid in any command.
             Ok(TurnResponse::NoTurn) => self.run_attempt(proposal, turns, deadline).await,
-            Err(error) if !error.may_have_happened() => self.run_attempt(proposal, turns, deadline).await,
+            Err(error) if !error.may_have_happened() => {
+                self.run_attempt(proposal, turns, deadline).await
+            }
             _ => {
                 if mutated("turns/silent-host-taken-for-abort") {
                     turns.release_held();
                     return Err(AttemptFailure::CONFLICT);
                 }
-                self.abort_unless_committed(&proposal.attempt, deadline).await
+                self.abort_unless_committed(&proposal.attempt, deadline)
+                    .await
             }
         };
         turns.release_held();
@@ -177,7 +236,9 @@ impl Coordinator {
             // The retry can use another host.
             Err(AttemptFailure::Undelivered(RouteError::Stopped)) => {
                 let reason = "the partitions of the host have stopped".to_owned();
-                return Err(AttemptFailure::Undelivered(RouteError::Unavailable { reason }));
+                return Err(AttemptFailure::Undelivered(RouteError::Unavailable {
+                    reason,
+                }));
             }
             Err(_) => {}
         }

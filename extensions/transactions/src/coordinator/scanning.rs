@@ -25,7 +25,9 @@ impl Coordinator {
 
     /// Returns the unvisited keys of the cursor's partition by the current map, or `None` at the end of the range.
     fn part_at(&self, cursor: &mut Cursor) -> Result<Option<RangePart>, Error> {
-        let Some(position) = cursor.position() else { return Ok(None) };
+        let Some(position) = cursor.position() else {
+            return Ok(None);
+        };
         let span = self.span_of(&position.0)?;
         Ok(cursor.part(&span, &self.slot_keys))
     }
@@ -50,20 +52,32 @@ impl Coordinator {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        let mut parts = self.retry(deadline, || std::future::ready(self.parts(range))).await?;
+        let mut parts = self
+            .retry(deadline, || std::future::ready(self.parts(range)))
+            .await?;
         let (mut results, mut tries) = (Vec::new(), 0);
         loop {
             let (mut failed, mut errors) = (Vec::new(), Vec::new());
-            for (result, part) in join_all(parts.iter().cloned().map(&work)).await.into_iter().zip(parts) {
+            for (result, part) in join_all(parts.iter().cloned().map(&work))
+                .await
+                .into_iter()
+                .zip(parts)
+            {
                 match result {
                     Ok(result) => results.push(result),
                     Err(error) => {
                         errors.push(error);
-                        failed.extend(if part.is_slot() { vec![part] } else { self.parts(&part.range)? });
+                        failed.extend(if part.is_slot() {
+                            vec![part]
+                        } else {
+                            self.parts(&part.range)?
+                        });
                     }
                 }
             }
-            let Some(error) = errors.into_iter().min_by_key(Error::is_transient) else { return Ok(results) };
+            let Some(error) = errors.into_iter().min_by_key(Error::is_transient) else {
+                return Ok(results);
+            };
             self.before_retry(error, &mut tries, deadline).await?;
             parts = failed;
         }
@@ -89,17 +103,32 @@ impl Coordinator {
         freshness: Freshness,
         deadline: Time,
     ) -> Result<Option<Vec<Row>>, Error> {
-        let Some(part) = self.part_at(cursor)? else { return Ok(None) };
+        let Some(part) = self.part_at(cursor)? else {
+            return Ok(None);
+        };
         let rows_max = rows_max.min(PAGE_ROWS_MAX) as u32;
-        let query = ScanQuery { part: part.clone(), moment: None, rows_max, only_intents: false };
-        let Page { closed, rows, resume } = self.query_page(query, freshness, deadline).await?;
+        let query = ScanQuery {
+            part: part.clone(),
+            moment: None,
+            rows_max,
+            only_intents: false,
+        };
+        let Page {
+            closed,
+            rows,
+            resume,
+        } = self.query_page(query, freshness, deadline).await?;
         self.check_closed(closed)?;
         cursor.advance(&part, resume);
         Ok(Some(rows))
     }
 
     /// Returns a timestamp that includes every commit in `range` that was acknowledged before this call.
-    pub(crate) async fn timestamp_of(&self, range: &KeyRange, deadline: Time) -> Result<HybridTime, Error> {
+    pub(crate) async fn timestamp_of(
+        &self,
+        range: &KeyRange,
+        deadline: Time,
+    ) -> Result<HybridTime, Error> {
         if let Some(upper_bound) = self.time_upper_bound()? {
             return self
                 .wait_past(upper_bound, deadline)
@@ -107,19 +136,39 @@ impl Coordinator {
                 .then_some(upper_bound)
                 .ok_or(Error::NoClockBound);
         }
-        let timestamps = self.for_all_parts(range, deadline, |part| self.timestamp_of_part(part, deadline));
+        let timestamps = self.for_all_parts(range, deadline, |part| {
+            self.timestamp_of_part(part, deadline)
+        });
         Ok(timestamps.await?.into_iter().max().unwrap_or_default())
     }
 
-    async fn timestamp_of_part(&self, mut part: RangePart, deadline: Time) -> Result<HybridTime, Error> {
+    async fn timestamp_of_part(
+        &self,
+        mut part: RangePart,
+        deadline: Time,
+    ) -> Result<HybridTime, Error> {
         let mut timestamp = HybridTime::ZERO;
         loop {
-            let query =
-                ScanQuery { part: part.clone(), moment: None, rows_max: u32::MAX, only_intents: true };
-            let Page { closed, rows, resume } =
-                self.query_page(query, Freshness::Linearizable, deadline).await?;
-            timestamp = timestamp.max(self.current_timestamp(vec![(closed, rows)], deadline).await?);
-            let Some(resume) = resume else { return Ok(timestamp) };
+            let query = ScanQuery {
+                part: part.clone(),
+                moment: None,
+                rows_max: u32::MAX,
+                only_intents: true,
+            };
+            let Page {
+                closed,
+                rows,
+                resume,
+            } = self
+                .query_page(query, Freshness::Linearizable, deadline)
+                .await?;
+            timestamp = timestamp.max(
+                self.current_timestamp(vec![(closed, rows)], deadline)
+                    .await?,
+            );
+            let Some(resume) = resume else {
+                return Ok(timestamp);
+            };
             part.range.start = resume.into();
         }
     }
@@ -147,39 +196,58 @@ impl Coordinator {
         cursor: &mut Cursor,
         deadline: Time,
     ) -> Result<Option<BTreeMap<Bytes, Bytes>>, Error> {
-        let Some(part) = self.part_at(cursor)? else { return Ok(None) };
+        let Some(part) = self.part_at(cursor)? else {
+            return Ok(None);
+        };
         let query = ScanQuery {
             part: part.clone(),
             moment: Some(timestamp),
             rows_max: u32::MAX,
             only_intents: false,
         };
-        let Answer::Page(Page { rows, resume, .. }) =
-            self.query_at(timestamp, Query::Scan(query), Freshness::Any, deadline).await?
+        let Answer::Page(Page { rows, resume, .. }) = self
+            .query_at(timestamp, Query::Scan(query), Freshness::Any, deadline)
+            .await?
         else {
             return Err(Error::unexpected());
         };
         let (in_doubt, decided): (Vec<Row>, Vec<Row>) =
             rows.into_iter().partition(|row| row.intent.is_some());
         let in_doubt: Vec<Bytes> = in_doubt.into_iter().map(|row| row.key).collect();
-        let resolved = self.try_read_at(timestamp, &in_doubt, deadline).await?.into_versions();
-        let versions = decided.into_iter().map(|row| (row.key, row.version)).chain(resolved);
+        let resolved = self
+            .try_read_at(timestamp, &in_doubt, deadline)
+            .await?
+            .into_versions();
+        let versions = decided
+            .into_iter()
+            .map(|row| (row.key, row.version))
+            .chain(resolved);
         cursor.advance(&part, resume);
-        Ok(Some(versions.filter_map(|(key, version)| Some((key, version.value?))).collect()))
+        Ok(Some(
+            versions
+                .filter_map(|(key, version)| Some((key, version.value?)))
+                .collect(),
+        ))
     }
 
     /// Checks that the reads of a run without writes match a current, consistent snapshot.
-    pub(crate) async fn validate_reads(&self, access_set: &AccessSet, deadline: Time) -> Result<(), Error> {
+    pub(crate) async fn validate_reads(
+        &self,
+        access_set: &AccessSet,
+        deadline: Time,
+    ) -> Result<(), Error> {
         let keys: Vec<Bytes> = access_set.read_keys().cloned().collect();
         let mut is_trivial = keys.is_empty() && access_set.ranges.is_empty();
         is_trivial |= mutated("table/refusal-unconfirmed");
         if is_trivial {
             return Ok(());
         }
-        self.compare_with_snapshot(access_set, &keys, deadline).await.map_err(|error| match error {
-            Error::Collected { .. } => Error::Conflict,
-            other => other,
-        })
+        self.compare_with_snapshot(access_set, &keys, deadline)
+            .await
+            .map_err(|error| match error {
+                Error::Collected { .. } => Error::Conflict,
+                other => other,
+            })
     }
 
     async fn compare_with_snapshot(
@@ -197,8 +265,12 @@ impl Coordinator {
             view = self.read_at(timestamp, keys, deadline).await?;
         }
         let (timestamp, versions) = (view.moment(), view.into_versions());
-        let mut reads = access_set.accesses.iter().filter_map(|access| Some((&access.key, access.read?)));
-        let mut is_current = reads.all(|(key, time)| versions.get(key).is_some_and(|it| it.time == time))
+        let mut reads = access_set
+            .accesses
+            .iter()
+            .filter_map(|access| Some((&access.key, access.read?)));
+        let mut is_current = reads
+            .all(|(key, time)| versions.get(key).is_some_and(|it| it.time == time))
             && access_set
                 .inherited
                 .iter()
@@ -206,12 +278,18 @@ impl Coordinator {
         let read: BTreeSet<&Bytes> = keys.iter().collect();
         for range in &access_set.ranges {
             let mut cursor = Cursor::new(range.clone());
-            while is_current && let Some(page) = self.scan_page(timestamp, &mut cursor, deadline).await? {
+            while is_current
+                && let Some(page) = self.scan_page(timestamp, &mut cursor, deadline).await?
+            {
                 is_current = page.keys().all(|key| read.contains(key));
                 is_current |= mutated("table/read-only-phantoms-unchecked");
             }
         }
-        if is_current { Ok(()) } else { Err(Error::Conflict) }
+        if is_current {
+            Ok(())
+        } else {
+            Err(Error::Conflict)
+        }
     }
 
     /// Creates or renews the hold `id` in all partitions of `scope`.
@@ -222,7 +300,8 @@ impl Coordinator {
         scope: &HoldScope,
         deadline: Time,
     ) -> Result<(), Error> {
-        self.send_hold(id, timestamp, scope, millis(self.config.lease()), deadline).await
+        self.send_hold(id, timestamp, scope, millis(self.config.lease()), deadline)
+            .await
     }
 
     async fn send_hold(
@@ -236,17 +315,37 @@ impl Coordinator {
         let send = |RangePart { keys, .. }| async move {
             let (moment, scope) = (timestamp, scope.clone());
             match self
-                .execute(Step::ScopedHold { keys: keys.clone(), id, moment, lease_ms, scope }, deadline)
+                .execute(
+                    Step::ScopedHold {
+                        keys: keys.clone(),
+                        id,
+                        moment,
+                        lease_ms,
+                        scope,
+                    },
+                    deadline,
+                )
                 .await
             {
                 // A host of release 0.1.2 knows only holds of whole partitions.
                 Err(Error::Refused { .. }) => {
-                    self.execute(Step::Hold { keys, id, moment, lease_ms }, deadline).await
+                    self.execute(
+                        Step::Hold {
+                            keys,
+                            id,
+                            moment,
+                            lease_ms,
+                        },
+                        deadline,
+                    )
+                    .await
                 }
                 held => held,
             }
         };
-        self.for_all_parts(&scope.range, deadline, send).await.map(drop)
+        self.for_all_parts(&scope.range, deadline, send)
+            .await
+            .map(drop)
     }
 
     /// Renews a hold until the sender of `dropped` is dropped, and then releases the hold. A scan reports a hold that was lost.
@@ -257,11 +356,22 @@ impl Coordinator {
         scope: HoldScope,
         mut dropped: oneshot::Receiver<()>,
     ) {
-        while within(&*self.clock, self.clock.now() + self.config.lease() / 4, &mut dropped).await.is_none() {
+        while within(
+            &*self.clock,
+            self.clock.now() + self.config.lease() / 4,
+            &mut dropped,
+        )
+        .await
+        .is_none()
+        {
             if !mutated("holds/not-renewed") {
-                let _ = self.renew_hold(id, timestamp, &scope, self.deadline()).await;
+                let _ = self
+                    .renew_hold(id, timestamp, &scope, self.deadline())
+                    .await;
             }
         }
-        let _ = self.send_hold(id, timestamp, &scope, 0, self.short_deadline()).await;
+        let _ = self
+            .send_hold(id, timestamp, &scope, 0, self.short_deadline())
+            .await;
     }
 }

@@ -27,7 +27,8 @@ const ABORTS_MAX: usize = 128;
 impl Coordinator {
     /// Runs a sweep every `lock_timeout`. Never returns.
     pub(crate) async fn sweep(self: Arc<Self>) {
-        let (mut suspects, mut sequences, mut jobs) = (BTreeSet::new(), Sequences::new(), Jobs::default());
+        let (mut suspects, mut sequences, mut jobs) =
+            (BTreeSet::new(), Sequences::new(), Jobs::default());
         loop {
             sleep_until(&*self.clock, self.clock.now() + self.config.lock_timeout).await;
             if mutated("coordinator/nobody-sweeps") {
@@ -63,23 +64,43 @@ impl Coordinator {
                 });
             }
             seen.extend(leftovers.attempts().cloned());
-            let Leftovers { locks, unsettled, .. } = leftovers;
-            for commit in unsettled.into_iter().filter(|commit| suspects.contains(&commit.attempt)) {
+            let Leftovers {
+                locks, unsettled, ..
+            } = leftovers;
+            for commit in unsettled
+                .into_iter()
+                .filter(|commit| suspects.contains(&commit.attempt))
+            {
                 self.finish_unsettled(commit, deadline).await;
             }
-            stuck.extend(locks.into_iter().filter(|held_key| suspects.contains(&held_key.holder)));
+            stuck.extend(
+                locks
+                    .into_iter()
+                    .filter(|held_key| suspects.contains(&held_key.holder)),
+            );
         }
-        for (primary, locks) in
-            self.by_group(stuck, |held_key| &held_key.holder.name.primary).unwrap_or_default()
+        for (primary, locks) in self
+            .by_group(stuck, |held_key| &held_key.holder.name.primary)
+            .unwrap_or_default()
         {
             jobs.start(Job::BreakLocks { primary }, self.clone().break_locks(locks));
         }
         seen
     }
 
-    async fn finish_unsettled(&self, Unsettled { attempt, time, keys }: Unsettled, deadline: Time) {
+    async fn finish_unsettled(
+        &self,
+        Unsettled {
+            attempt,
+            time,
+            keys,
+        }: Unsettled,
+        deadline: Time,
+    ) {
         let query = Query::PreparedRanges(attempt.name.clone());
-        if let Ok(Answer::PreparedRanges(Some(ranges))) = self.query(query, Freshness::Any, deadline).await {
+        if let Ok(Answer::PreparedRanges(Some(ranges))) =
+            self.query(query, Freshness::Any, deadline).await
+        {
             self.finish_commit(&attempt, keys, &ranges, time);
         }
     }
@@ -87,15 +108,26 @@ impl Coordinator {
     /// Returns the unfinished work in the partition of `key`: all pages, or those that arrive before the deadline.
     async fn leftovers(&self, key: &Bytes, deadline: Time) -> Leftovers {
         let (mut all, mut query) = (Leftovers::default(), Query::Leftovers(key.clone()));
-        while let Ok(Answer::Leftovers(mut page)) = self.query(query, Freshness::Any, deadline).await {
+        while let Ok(Answer::Leftovers(mut page)) =
+            self.query(query, Freshness::Any, deadline).await
+        {
             let last = page.truncate_page();
             all.locks.append(&mut page.locks);
             all.unsettled.append(&mut page.unsettled);
-            all = Leftovers { locks: all.locks, unsettled: all.unsettled, ..page };
+            all = Leftovers {
+                locks: all.locks,
+                unsettled: all.unsettled,
+                ..page
+            };
             let mut goes_on = self.clock.now() < deadline;
             goes_on &= !mutated("sweeper/first-page-only");
-            let Some(after) = last.filter(|_| goes_on) else { break };
-            query = Query::MoreLeftovers { key: key.clone(), after };
+            let Some(after) = last.filter(|_| goes_on) else {
+                break;
+            };
+            query = Query::MoreLeftovers {
+                key: key.clone(),
+                after,
+            };
         }
         all
     }
@@ -104,8 +136,12 @@ impl Coordinator {
     async fn break_locks(self: Arc<Self>, locks: Vec<HeldKey>) {
         for locks in locks.chunks(ABORTS_MAX) {
             let deadline = self.deadline();
-            let broken =
-                join_all(locks.iter().map(|held_key| self.break_lock(held_key.clone(), deadline))).await;
+            let broken = join_all(
+                locks
+                    .iter()
+                    .map(|held_key| self.break_lock(held_key.clone(), deadline)),
+            )
+            .await;
             if broken.iter().all(Result::is_err) {
                 return;
             }
@@ -113,7 +149,11 @@ impl Coordinator {
     }
 
     async fn break_lock(&self, held_key: HeldKey, deadline: Time) -> Result<(), Error> {
-        match self.abort_holder(&held_key, deadline).await?.time_of(&held_key.holder) {
+        match self
+            .abort_holder(&held_key, deadline)
+            .await?
+            .time_of(&held_key.holder)
+        {
             Some(time) => self.finish_foreign_commit(held_key, time),
             None => self.finish_abort(&held_key.holder, [held_key.key].into(), &[]),
         }
@@ -124,7 +164,8 @@ impl Coordinator {
     /// decides by the time of the entry. A large difference in either direction justifies an entry.
     fn has_garbage(&self, leftovers: &Leftovers) -> bool {
         let now = self.wall().0;
-        let is_older = |since: Option<u64>, age| since.is_some_and(|since| now.abs_diff(since) > millis(age));
+        let is_older =
+            |since: Option<u64>, age| since.is_some_and(|since| now.abs_diff(since) > millis(age));
         is_older(leftovers.history_since_ms, self.config.history_retention)
             || is_older(leftovers.outcomes_since_ms, self.config.outcome_retention)
     }

@@ -6,15 +6,17 @@
 
 use std::time::Duration;
 
-use consensus_api::internal::lock;
 use bytes::Bytes;
+use consensus_api::internal::lock;
 use consensus_api::{LogTime, Time};
 
-use crate::coordinator::{Coordinator};
+use crate::coordinator::Coordinator;
 use crate::error::Error;
 use crate::mutation::mutated;
 use crate::protocol::{Limits, Reply, Resolution, Step};
-use crate::time::{ClockAhead, HybridClock, HybridTime, IntervalClock, millis, sleep_until, within};
+use crate::time::{
+    ClockAhead, HybridClock, HybridTime, IntervalClock, millis, sleep_until, within,
+};
 
 /// Lag behind a majority's wall clocks, in milliseconds, from which log time jumps to them at once.
 const LOG_LAG_MS_MAX: u64 = 24 * 3_600_000;
@@ -34,7 +36,10 @@ pub(super) struct Timing {
 
 impl Timing {
     pub(super) fn new(wall: LogTime, now: Time) -> Self {
-        Self { observed: HybridClock::default(), anchor: (wall, now) }
+        Self {
+            observed: HybridClock::default(),
+            anchor: (wall, now),
+        }
     }
 }
 
@@ -50,13 +55,16 @@ impl Coordinator {
             timing.observed = HybridClock::default();
             timing.observed.advance(latest);
         }
-        timing.observed.peek(self.substitute_for(wall, &timing).unwrap_or(wall))
+        timing
+            .observed
+            .peek(self.substitute_for(wall, &timing).unwrap_or(wall))
     }
 
     /// Returns the wall clock, or its substitute after a step.
     pub(super) fn wall(&self) -> LogTime {
         let wall = self.clock.wall();
-        self.substitute_for(wall, &lock(&self.timing)).unwrap_or(wall)
+        self.substitute_for(wall, &lock(&self.timing))
+            .unwrap_or(wall)
     }
 
     /// Returns a substitute for the wall clock while log time may still be catching up with a step. Always `None` with the clock-bound
@@ -70,8 +78,13 @@ impl Coordinator {
         if !self.is_too_far(wall, anchor_time) || self.config.clock_bound_wait {
             return None;
         }
-        let steady = LogTime(anchor_time.0.saturating_add(millis(self.clock.now().since(since))));
-        (self.is_too_far(wall, steady) && wall.millis_since(steady) < LOG_LAG_MS_MAX).then_some(steady)
+        let steady = LogTime(
+            anchor_time
+                .0
+                .saturating_add(millis(self.clock.now().since(since))),
+        );
+        (self.is_too_far(wall, steady) && wall.millis_since(steady) < LOG_LAG_MS_MAX)
+            .then_some(steady)
     }
 
     fn is_too_far(&self, time: LogTime, ahead_of: LogTime) -> bool {
@@ -91,7 +104,10 @@ impl Coordinator {
 
     /// Sets the anchor to log time, by proposing to close `HybridTime::MAX`: the rejection contains the log time.
     pub(super) async fn ask_log_time(&self) {
-        let step = Step::Close { key: REFERENCE_KEY, moment: HybridTime::MAX };
+        let step = Step::Close {
+            key: REFERENCE_KEY,
+            moment: HybridTime::MAX,
+        };
         if let Ok(Reply::ClockAhead(refused)) = self.send(step, self.deadline()).await {
             lock(&self.timing).anchor = (refused.clock(), self.clock.now());
         }
@@ -112,7 +128,10 @@ impl Coordinator {
     /// wait, which would have to wait for such a timestamp.
     pub(crate) fn limits_for(&self, step: &Step, resolutions: &[Resolution]) -> Limits {
         let mut limits = self.config.limits();
-        let latest = resolutions.iter().map(Resolution::time).fold(step.time(), HybridTime::max);
+        let latest = resolutions
+            .iter()
+            .map(Resolution::time)
+            .fold(step.time(), HybridTime::max);
         let mut is_accepted = !self.config.clock_bound_wait && latest <= self.accepted_time();
         is_accepted &= !mutated("timing/accepted-time-refused");
         if is_accepted {
@@ -136,7 +155,11 @@ impl Coordinator {
     }
 
     /// Returns true if a request should be retried after a partition rejected a timestamp from this host's wall clock.
-    pub(super) async fn should_retry_rejected_time(&self, refused: ClockAhead, deadline: Time) -> bool {
+    pub(super) async fn should_retry_rejected_time(
+        &self,
+        refused: ClockAhead,
+        deadline: Time,
+    ) -> bool {
         if self.is_too_far(refused.time.wall(), self.clock.wall()) {
             false
         } else if millis(refused.by) < LOG_LAG_MS_MAX {
@@ -154,7 +177,15 @@ impl Coordinator {
         if self.config.clock_bound_wait {
             return false;
         }
-        let is_accepted = self.send(Step::Close { key: REFERENCE_KEY, moment: timestamp }, deadline).await
+        let is_accepted = self
+            .send(
+                Step::Close {
+                    key: REFERENCE_KEY,
+                    moment: timestamp,
+                },
+                deadline,
+            )
+            .await
             == Ok(Reply::Done);
         if is_accepted {
             self.observe_time(timestamp);
@@ -166,7 +197,10 @@ impl Coordinator {
     /// `LOG_LAG_MS_MAX` or more at once.
     async fn await_clock_comparison(&self, deadline: Time) -> bool {
         let again = self.clock.now() + COMPARISON_BACKOFF;
-        let spent = self.config.request_deadline.saturating_sub(deadline.since(again));
+        let spent = self
+            .config
+            .request_deadline
+            .saturating_sub(deadline.since(again));
         let mut is_worth_it = spent < COMPARED_WITHIN.min(self.config.request_deadline);
         is_worth_it &= !mutated("timing/comparison-not-awaited");
         if is_worth_it {
@@ -177,7 +211,8 @@ impl Coordinator {
 
     /// With the clock-bound wait, rejects a partition's closed timestamp if it is too far ahead for a commit to wait for it.
     pub(super) fn check_closed(&self, time: HybridTime) -> Result<(), Error> {
-        let mut is_ahead = self.config.clock_bound_wait && self.is_too_far(time.wall(), self.clock.wall());
+        let mut is_ahead =
+            self.config.clock_bound_wait && self.is_too_far(time.wall(), self.clock.wall());
         is_ahead &= !mutated("timing/future-written-to");
         if is_ahead && let Some(latest) = self.time_upper_bound()? {
             let by = Duration::from_millis(time.wall().millis_since(latest.wall()));
@@ -196,7 +231,9 @@ impl Coordinator {
         if !self.config.clock_bound_wait {
             return Ok(None);
         }
-        let now = IntervalClock::new(self.clock.clone()).now().ok_or(Error::NoClockBound)?;
+        let now = IntervalClock::new(self.clock.clone())
+            .now()
+            .ok_or(Error::NoClockBound)?;
         Ok(Some(HybridTime::at(now.latest)))
     }
 
@@ -208,12 +245,22 @@ impl Coordinator {
             return true;
         }
         let clock = IntervalClock::new(self.clock.clone());
-        within(&*self.clock, deadline.max(self.short_deadline()), clock.wait_past(timestamp)).await.is_some()
+        within(
+            &*self.clock,
+            deadline.max(self.short_deadline()),
+            clock.wait_past(timestamp),
+        )
+        .await
+        .is_some()
     }
 
     /// With the clock-bound wait, waits until the upper bound of the true time reaches `timestamp`. If a partition observed `timestamp`
     /// earlier, all its commits would have to wait for `timestamp`.
-    pub(crate) async fn wait_for(&self, timestamp: HybridTime, deadline: Time) -> Result<(), Error> {
+    pub(crate) async fn wait_for(
+        &self,
+        timestamp: HybridTime,
+        deadline: Time,
+    ) -> Result<(), Error> {
         if mutated("timing/future-closed") {
             return Ok(());
         }
@@ -222,7 +269,10 @@ impl Coordinator {
         {
             let by = Duration::from_millis(timestamp.wall().millis_since(latest.wall()));
             if by > self.config.clock_ahead_max || self.clock.now() + by > deadline {
-                return Err(Error::ClockAhead(ClockAhead { time: timestamp, by }));
+                return Err(Error::ClockAhead(ClockAhead {
+                    time: timestamp,
+                    by,
+                }));
             }
             sleep_until(&*self.clock, self.clock.now() + by).await;
         }

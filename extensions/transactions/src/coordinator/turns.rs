@@ -79,21 +79,40 @@ impl Turns {
 
     pub(crate) fn inheritance(&self) -> Inheritance {
         Inheritance {
-            values: self.held.iter().map(|turn| (turn.ticket.key.clone(), turn.value.clone())).collect(),
-            pending: self.held.iter().flat_map(|turn| turn.pending.iter().cloned()).collect(),
+            values: self
+                .held
+                .iter()
+                .map(|turn| (turn.ticket.key.clone(), turn.value.clone()))
+                .collect(),
+            pending: self
+                .held
+                .iter()
+                .flat_map(|turn| turn.pending.iter().cloned())
+                .collect(),
         }
     }
 
     /// Returns the freshness of the reads of the next run, after `tries` retries without a turn. The nearest replica is usually current.
     /// After a failure, it may be the lagging replica that caused the failure.
     pub(crate) fn freshness(&self, tries: u32) -> Freshness {
-        let has_failed = if self.held.is_empty() { tries > 0 } else { self.is_exclusive };
-        if has_failed { Freshness::Linearizable } else { Freshness::Any }
+        let has_failed = if self.held.is_empty() {
+            tries > 0
+        } else {
+            self.is_exclusive
+        };
+        if has_failed {
+            Freshness::Linearizable
+        } else {
+            Freshness::Any
+        }
     }
 
     /// Extends `deadline` to the end of the turns. Otherwise, in an overloaded queue, every transaction would time out during its turn.
     pub(crate) fn extend(&self, deadline: Time) -> Time {
-        self.held.iter().map(|turn| turn.expires).fold(deadline, Time::max)
+        self.held
+            .iter()
+            .map(|turn| turn.expires)
+            .fold(deadline, Time::max)
     }
 
     /// Returns a key whose turn is held. As the primary key, it lets the commit be pipelined.
@@ -125,7 +144,9 @@ impl Turns {
     pub(super) fn begin_commit(&mut self, accesses: &[Access]) -> Option<Pipeline> {
         self.held.first()?;
         let inheriting = self.held.iter().filter(|turn| turn.value.is_some());
-        let predecessors = inheriting.filter_map(|turn| turn.pending.last().cloned()).collect();
+        let predecessors = inheriting
+            .filter_map(|turn| turn.pending.last().cloned())
+            .collect();
         let writes = || accesses.iter().filter(|access| access.write.is_some());
         for turn in &mut self.held {
             if let Some(access) = writes().find(|access| access.key == turn.ticket.key) {
@@ -134,8 +155,17 @@ impl Turns {
         }
         let ((sent, is_sent), (committed, is_committed)) = (signal(), signal());
         let written = writes().map(|access| access.key.clone()).collect();
-        let commit = Arc::new(PendingCommit { written, sent: is_sent, committed: is_committed });
-        Some(Pipeline { predecessors, commit, sent: Some(sent), committed })
+        let commit = Arc::new(PendingCommit {
+            written,
+            sent: is_sent,
+            committed: is_committed,
+        });
+        Some(Pipeline {
+            predecessors,
+            commit,
+            sent: Some(sent),
+            committed,
+        })
     }
 
     /// Passes the turns and the written values on.
@@ -160,11 +190,18 @@ impl Coordinator {
         freshness: Freshness,
         deadline: Time,
     ) -> Result<Version, Error> {
-        for commit in inheritance.pending.iter().filter(|commit| commit.written.contains(key)) {
+        for commit in inheritance
+            .pending
+            .iter()
+            .filter(|commit| commit.written.contains(key))
+        {
             self.await_signal(&commit.committed).await;
         }
-        let freshness =
-            if inheritance.values.contains_key(key) { Freshness::Linearizable } else { freshness };
+        let freshness = if inheritance.values.contains_key(key) {
+            Freshness::Linearizable
+        } else {
+            freshness
+        };
         self.read_newest(key, freshness, deadline).await
     }
 
@@ -187,10 +224,17 @@ impl Coordinator {
     /// Fails with [`Error::Conflict`] if a run has written a key that is known to have a queue, and holds no turn for the key. The
     /// partition would reject the commit.
     pub(crate) fn check_queues(&self, turns: &mut Turns, accesses: &[Access]) -> Result<(), Error> {
-        for access in accesses.iter().filter(|it| it.write.is_some() && self.has_queue(&it.key)) {
+        for access in accesses
+            .iter()
+            .filter(|it| it.write.is_some() && self.has_queue(&it.key))
+        {
             turns.is_diverted |= turns.want(&access.key, true);
         }
-        if turns.is_diverted { Err(Error::Conflict) } else { Ok(()) }
+        if turns.is_diverted {
+            Err(Error::Conflict)
+        } else {
+            Ok(())
+        }
     }
 
     /// Prepares the next run after a conflict: waits for the turns of the contended keys, or backs off if there are none.
@@ -211,7 +255,8 @@ impl Coordinator {
             self.find_contended(turns, probes).await;
         }
         let now = self.clock.now();
-        let holds_all = turns.held.iter().filter(|turn| turn.expires > now).count() == turns.wanted.len();
+        let holds_all =
+            turns.held.iter().filter(|turn| turn.expires > now).count() == turns.wanted.len();
         if holds_all || !self.take_turns(turns, deadline).await? {
             self.before_retry(Error::Conflict, tries, deadline).await?;
         }
@@ -227,18 +272,38 @@ impl Coordinator {
             return;
         }
         let is_repeated = turns.conflicts > 1;
-        let freshness = if is_repeated { Freshness::Linearizable } else { Freshness::Any };
-        let candidates = probes.iter().filter(|probe| probe.is_write || is_repeated).cloned();
-        let groups: ByGroup<Vec<Probe>> = self.by_group(candidates, |probe| &probe.key).unwrap_or_default();
+        let freshness = if is_repeated {
+            Freshness::Linearizable
+        } else {
+            Freshness::Any
+        };
+        let candidates = probes
+            .iter()
+            .filter(|probe| probe.is_write || is_repeated)
+            .cloned();
+        let groups: ByGroup<Vec<Probe>> = self
+            .by_group(candidates, |probe| &probe.key)
+            .unwrap_or_default();
         let mut attempt = turns.last_attempt;
         if mutated("turns/own-lock-is-contention") {
             attempt = None;
         }
-        let query =
-            |(_, probes)| self.query(Query::Contended { probes, attempt }, freshness, self.short_deadline());
+        let query = |(_, probes)| {
+            self.query(
+                Query::Contended { probes, attempt },
+                freshness,
+                self.short_deadline(),
+            )
+        };
         for answer in join_all(groups.into_iter().map(query)).await {
-            let Ok(Answer::Contended { queued, changed }) = answer else { continue };
-            for key in queued.iter().chain(changed.iter().filter(|_| is_repeated)).take(QUEUED_KEYS_MAX) {
+            let Ok(Answer::Contended { queued, changed }) = answer else {
+                continue;
+            };
+            for key in queued
+                .iter()
+                .chain(changed.iter().filter(|_| is_repeated))
+                .take(QUEUED_KEYS_MAX)
+            {
                 probes
                     .iter()
                     .filter(|probe| probe.key == key)
@@ -252,16 +317,28 @@ impl Coordinator {
     async fn take_turns(&self, turns: &mut Turns, deadline: Time) -> Result<bool, Error> {
         turns.release_held();
         let duration = self.config.lock_timeout + turns.run_time_max.saturating_mul(2);
-        let (has_conflicted, started) = (turns.conflicts > 0, deadline - self.config.request_deadline);
-        turns.remote = turns.wanted.keys().next().and_then(|key| self.begin_remote_run(key));
+        let (has_conflicted, started) =
+            (turns.conflicts > 0, deadline - self.config.request_deadline);
+        turns.remote = turns
+            .wanted
+            .keys()
+            .next()
+            .and_then(|key| self.begin_remote_run(key));
         let take_all = async {
             if turns.is_remote() && turns.permit.is_none() {
                 turns.permit = self.remote_queues.permit().await;
             }
             for (key, is_writer) in turns.wanted.clone() {
-                let claim = Claim { is_writer, has_conflicted, duration };
+                let claim = Claim {
+                    is_writer,
+                    has_conflicted,
+                    duration,
+                };
                 let turn = match &turns.remote {
-                    Some(run) => self.take_remote_turn(run, key.clone(), started, claim).await.ok()?,
+                    Some(run) => self
+                        .take_remote_turn(run, key.clone(), started, claim)
+                        .await
+                        .ok()?,
                     None => self.queues.push(&key, started, claim).await.ok(),
                 };
                 match turn {
@@ -271,7 +348,10 @@ impl Coordinator {
             }
             turns.held.first().map(drop)
         };
-        let holds_any = within(&*self.clock, deadline, take_all).await.ok_or(Error::Conflict)?.is_some();
+        let holds_any = within(&*self.clock, deadline, take_all)
+            .await
+            .ok_or(Error::Conflict)?
+            .is_some();
         if !holds_any {
             turns.release();
         }

@@ -14,8 +14,9 @@ use smallvec::SmallVec;
 
 pub use self::version_1::TabletStatus;
 pub(crate) use self::version_1::{
-    Conditions, HOLDS_MAX, HoldScope, LISTED_LOCKS_MAX, Lease, LoadAction, LockRecord, PAGE_BYTES_MAX,
-    PAGE_ROWS_MAX, Page, Place, Probe, QueueAction, RESERVED_HOLDS, Refusal, ScanQuery, TicketUse, Usage,
+    Conditions, HOLDS_MAX, HoldScope, LISTED_LOCKS_MAX, Lease, LoadAction, LockRecord,
+    PAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, Place, Probe, QueueAction, RESERVED_HOLDS, Refusal,
+    ScanQuery, TicketUse, Usage,
 };
 use crate::name::{Attempt, TransactionName};
 use crate::time::{ClockAhead, HybridTime};
@@ -53,7 +54,14 @@ pub(crate) struct Version {
 
 impl Version {
     pub(crate) fn written(Write(value): Write, time: HybridTime) -> Self {
-        Self { time: if value.is_some() { time } else { HybridTime::ZERO }, value }
+        Self {
+            time: if value.is_some() {
+                time
+            } else {
+                HybridTime::ZERO
+            },
+            value,
+        }
     }
 }
 
@@ -83,7 +91,11 @@ pub struct Command {
 pub(crate) enum Resolution {
     /// Releases the attempt's locks, and writes its values if it has committed. The partition must own `keys`, so success proves that the
     /// attempt no longer locks any of them.
-    Finish { attempt: Attempt, keys: Keys, committed: Option<HybridTime> },
+    Finish {
+        attempt: Attempt,
+        keys: Keys,
+        committed: Option<HybridTime>,
+    },
     /// Notifies the primary that all secondaries have finished. Only then may the commit record expire.
     Settle(TransactionName),
 }
@@ -92,7 +104,11 @@ pub(crate) enum Resolution {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) enum Step {
     /// To a secondary: validates the reads, locks the read and written keys, and returns a timestamp above `after`.
-    Prepare { attempt: Attempt, after: HybridTime, accesses: Vec<Access> },
+    Prepare {
+        attempt: Attempt,
+        after: HybridTime,
+        accesses: Vec<Access>,
+    },
     /// To the primary, once the keys in `prepared` are locked: validates and writes the primary's keys, and records the decision.
     Commit {
         attempt: Attempt,
@@ -111,7 +127,12 @@ pub(crate) enum Step {
     /// Collects garbage in the partition of the key. Also carries resolutions that have no other command.
     Collect(Bytes),
     /// A `Prepare` with further conditions. It also locks the scanned ranges. This step and all later steps need version 1.
-    PrepareIf { attempt: Attempt, after: HybridTime, accesses: Vec<Access>, conditions: Box<Conditions> },
+    PrepareIf {
+        attempt: Attempt,
+        after: HybridTime,
+        accesses: Vec<Access>,
+        conditions: Box<Conditions>,
+    },
     /// A `Commit` with further conditions. Secondaries have locked parts of `prepared_ranges`.
     CommitIf {
         attempt: Attempt,
@@ -123,17 +144,40 @@ pub(crate) enum Step {
         prepared_ranges: Vec<KeyRange>,
     },
     /// Changes the queue of `key`.
-    Queue { key: Bytes, ticket: u64, action: QueueAction },
+    Queue {
+        key: Bytes,
+        ticket: u64,
+        action: QueueAction,
+    },
     /// Removes the tickets in the partition of `key` whose last renewal has a number below `before`.
     ExpireTickets { key: Bytes, before: u64 },
     /// Closes `moment` in the partition of `keys`, and keeps it readable for `lease_ms`. A lease of 0 releases the hold.
-    Hold { keys: Keys, id: u64, moment: HybridTime, lease_ms: u64 },
+    Hold {
+        keys: Keys,
+        id: u64,
+        moment: HybridTime,
+        lease_ms: u64,
+    },
     /// Forbids growth of the data in the partition of `key` for `lease_ms`, because `host` is full. A lease of 0 clears the alarm.
-    Alarm { key: Bytes, host: NodeId, lease_ms: u64 },
+    Alarm {
+        key: Bytes,
+        host: NodeId,
+        lease_ms: u64,
+    },
     /// Executes a step of the bulk load `id` in the partition of `keys`.
-    Load { keys: Keys, id: u64, action: LoadAction },
+    Load {
+        keys: Keys,
+        id: u64,
+        action: LoadAction,
+    },
     /// A `Hold` that keeps only the keys of `scope`. This step and all later steps need version 2.
-    ScopedHold { keys: Keys, id: u64, moment: HybridTime, lease_ms: u64, scope: HoldScope },
+    ScopedHold {
+        keys: Keys,
+        id: u64,
+        moment: HybridTime,
+        lease_ms: u64,
+        scope: HoldScope,
+    },
     /// Ends the readers' holds that keep versions in the partition of the key, because a host is full.
     EvictHolds(Bytes),
 }
@@ -167,9 +211,10 @@ impl Step {
             Self::Close { moment, .. }
             | Self::Hold { moment, .. }
             | Self::ScopedHold { moment, .. }
-            | Self::Load { action: LoadAction::Begin(moment) | LoadAction::BeginAndExpire(moment), .. } => {
-                *moment
-            }
+            | Self::Load {
+                action: LoadAction::Begin(moment) | LoadAction::BeginAndExpire(moment),
+                ..
+            } => *moment,
             Self::Collect(_)
             | Self::Queue { .. }
             | Self::ExpireTickets { .. }
@@ -182,23 +227,33 @@ impl Step {
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let (keys, accesses): (&[Bytes], &[Access]) = match self {
             Self::Prepare { accesses, .. } | Self::PrepareIf { accesses, .. } => (&[], accesses),
-            Self::Commit { attempt, accesses, .. } | Self::CommitIf { attempt, accesses, .. } => {
-                (slice::from_ref(&attempt.name.primary), accesses)
+            Self::Commit {
+                attempt, accesses, ..
             }
-            Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => (slice::from_ref(&name.primary), &[]),
+            | Self::CommitIf {
+                attempt, accesses, ..
+            } => (slice::from_ref(&attempt.name.primary), accesses),
+            Self::Abort(Attempt { name, .. }) | Self::Withdraw(name) => {
+                (slice::from_ref(&name.primary), &[])
+            }
             Self::Close { key, .. }
             | Self::Collect(key)
             | Self::EvictHolds(key)
             | Self::Queue { key, .. }
             | Self::ExpireTickets { key, .. }
             | Self::Alarm { key, .. } => (slice::from_ref(key), &[]),
-            Self::Hold { keys, .. } | Self::ScopedHold { keys, .. } | Self::Load { keys, .. } => (keys, &[]),
+            Self::Hold { keys, .. } | Self::ScopedHold { keys, .. } | Self::Load { keys, .. } => {
+                (keys, &[])
+            }
         };
         let (conditions, loaded): (_, &[(Bytes, Bytes)]) = match self {
             Self::PrepareIf { conditions, .. } | Self::CommitIf { conditions, .. } => {
                 (Some(&**conditions), &[])
             }
-            Self::Load { action: LoadAction::Write(entries), .. } => (None, entries),
+            Self::Load {
+                action: LoadAction::Write(entries),
+                ..
+            } => (None, entries),
             _ => (None, &[]),
         };
         keys.iter()
@@ -231,7 +286,9 @@ impl Step {
 impl Command {
     /// Returns all keys that the partition must own.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.step.keys().chain(self.resolutions.iter().flat_map(Resolution::keys))
+        self.step
+            .keys()
+            .chain(self.resolutions.iter().flat_map(Resolution::keys))
     }
 }
 
@@ -426,8 +483,9 @@ impl Row {
     /// Returns the bytes of the row's keys and values.
     pub(crate) fn bytes(&self) -> usize {
         let len = |value: &Option<Bytes>| value.as_ref().map_or(0, Bytes::len);
-        let intent =
-            self.intent.as_ref().map_or(0, |(holder, write)| holder.name.primary.len() + len(&write.0));
+        let intent = self.intent.as_ref().map_or(0, |(holder, write)| {
+            holder.name.primary.len() + len(&write.0)
+        });
         self.key.len() + len(&self.version.value) + intent
     }
 }
@@ -452,8 +510,14 @@ impl Leftovers {
 
     /// If a list is full, truncates both lists at the same attempt and returns it. The next page begins after that attempt.
     pub(crate) fn truncate_page(&mut self) -> Option<Attempt> {
-        let lock = self.locks.get(LEFTOVERS_MAX - 1).map(|held_key| &held_key.holder);
-        let commit = self.unsettled.get(LEFTOVERS_MAX - 1).map(|commit| &commit.attempt);
+        let lock = self
+            .locks
+            .get(LEFTOVERS_MAX - 1)
+            .map(|held_key| &held_key.holder);
+        let commit = self
+            .unsettled
+            .get(LEFTOVERS_MAX - 1)
+            .map(|commit| &commit.attempt);
         let last = lock.into_iter().chain(commit).min()?.clone();
         self.locks.retain(|held_key| held_key.holder <= last);
         self.unsettled.retain(|commit| commit.attempt <= last);

@@ -43,7 +43,9 @@ impl Conditions {
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let ranges = self.ranges.iter().flat_map(|part| &part.keys);
-        ranges.chain(self.values.iter().map(|(key, _)| key)).chain(self.tickets.iter().map(|it| &it.key))
+        ranges
+            .chain(self.values.iter().map(|(key, _)| key))
+            .chain(self.tickets.iter().map(|it| &it.key))
     }
 }
 
@@ -114,9 +116,12 @@ impl LoadAction {
     /// Returns the version of the tablet that introduced the action.
     pub(crate) const fn version(&self) -> u32 {
         match self {
-            Self::Check | Self::Begin(_) | Self::Write(_) | Self::Finish | Self::CheckAbort | Self::Abort => {
-                1
-            }
+            Self::Check
+            | Self::Begin(_)
+            | Self::Write(_)
+            | Self::Finish
+            | Self::CheckAbort
+            | Self::Abort => 1,
             Self::BeginAndExpire(_) | Self::Count | Self::FinishWith(_) => 2,
         }
     }

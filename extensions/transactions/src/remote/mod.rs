@@ -33,7 +33,9 @@ impl Table {
         let settings = Settings::decode(partitions.settings()).map_err(|_| {
             refused("the host serves no table that this client knows; call `Table::serve` on the host, or upgrade the client".into())
         })?;
-        let config = settings.config_with_timeout(partitions.config().request_timeout).map_err(refused)?;
+        let config = settings
+            .config_with_timeout(partitions.config().request_timeout)
+            .map_err(refused)?;
         let clock = partitions.clock();
         Self::start(Box::new(RemoteRoute(partitions)), clock, config)
             .map_err(|error| refused(error.to_string()))
@@ -48,8 +50,11 @@ impl Table {
         address: impl ToSocketAddrs,
         access: ClientAccess,
     ) -> io::Result<ClientListener> {
-        let listener =
-            self.local_partitions().map_err(io::Error::other)?.open_listener(address, access).await?;
+        let listener = self
+            .local_partitions()
+            .map_err(io::Error::other)?
+            .open_listener(address, access)
+            .await?;
         self.serve(&listener).map_err(io::Error::other)?;
         Ok(listener)
     }
@@ -60,7 +65,9 @@ impl Table {
     /// # Errors
     /// [`Error::Refused`] if the listener belongs to another host, or if this table is remote.
     pub fn serve(&self, listener: &ClientListener) -> Result<(), Error> {
-        self.local_partitions()?.serve_with(listener, TablePolicy(self.clone())).map_err(Error::of_route)
+        self.local_partitions()?
+            .serve_with(listener, TablePolicy(self.clone()))
+            .map_err(Error::of_route)
     }
 
     fn local_partitions(&self) -> Result<&Partitions<Tablet>, Error> {

@@ -29,19 +29,37 @@ pub(super) enum Settings {
 
 impl Settings {
     const fn of(config: &TableConfig) -> Self {
-        let TableConfig { lock_timeout, clock_bound_wait, clock_ahead_max, outcome_retention, .. } = *config;
-        Self::V1 { lock_timeout, clock_bound_wait, clock_ahead_max, outcome_retention }
+        let TableConfig {
+            lock_timeout,
+            clock_bound_wait,
+            clock_ahead_max,
+            outcome_retention,
+            ..
+        } = *config;
+        Self::V1 {
+            lock_timeout,
+            clock_bound_wait,
+            clock_ahead_max,
+            outcome_retention,
+        }
     }
 
     /// Returns the options of a remote table whose requests time out after `timeout`, or the reason why that timeout does not fit.
     pub(super) fn config_with_timeout(self, timeout: Duration) -> Result<TableConfig, String> {
-        let Self::V1 { lock_timeout, clock_bound_wait, clock_ahead_max, outcome_retention } = self;
+        let Self::V1 {
+            lock_timeout,
+            clock_bound_wait,
+            clock_ahead_max,
+            outcome_retention,
+        } = self;
         if timeout <= lock_timeout || timeout >= outcome_retention {
             return Err(format!(
                 "request_timeout is {timeout:?}; choose a value above the table's lock_timeout ({lock_timeout:?}) and below its outcome_retention ({outcome_retention:?})"
             ));
         }
-        let config = TableConfig::default().request_deadline(timeout).lock_timeout(lock_timeout);
+        let config = TableConfig::default()
+            .request_deadline(timeout)
+            .lock_timeout(lock_timeout);
         Ok(config
             .clock_bound_wait(clock_bound_wait)
             .clock_ahead_max(clock_ahead_max)
@@ -76,8 +94,11 @@ pub(super) struct TablePolicy(pub(super) Table);
 
 impl ClientPolicy<Tablet> for TablePolicy {
     fn permission(&self, command: &Command) -> Permission {
-        let of_resolutions =
-            if command.resolutions.is_empty() { Permission::Read } else { Permission::Write };
+        let of_resolutions = if command.resolutions.is_empty() {
+            Permission::Read
+        } else {
+            Permission::Write
+        };
         permission_of(&command.step).max(of_resolutions)
     }
 
@@ -94,14 +115,21 @@ impl ClientPolicy<Tablet> for TablePolicy {
         // A client's timeout is below `outcome_retention`, which limits the lease that it needs.
         if let Step::Hold { lease_ms, .. } | Step::ScopedHold { lease_ms, .. } = &mut command.step {
             let config = coordinator.config();
-            *lease_ms =
-                millis(config.clone().request_deadline(config.outcome_retention).lease()).min(*lease_ms);
+            *lease_ms = millis(
+                config
+                    .clone()
+                    .request_deadline(config.outcome_retention)
+                    .lease(),
+            )
+            .min(*lease_ms);
         }
         Command { limits, ..command }
     }
 
     fn settings(&self) -> Bytes {
-        Settings::of(self.0.coordinator().config()).into_bytes().unwrap_or_default()
+        Settings::of(self.0.coordinator().config())
+            .into_bytes()
+            .unwrap_or_default()
     }
 
     fn call(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, RouteError>> {
@@ -110,7 +138,11 @@ impl ClientPolicy<Tablet> for TablePolicy {
                 reason: format!("the host does not know this request ({error}); upgrade the host"),
             })?;
             let response = self.0.coordinator().serve_turn_request(request).await;
-            response.into_bytes().map_err(|error| RouteError::OutcomeUnknown { reason: error.to_string() })
+            response
+                .into_bytes()
+                .map_err(|error| RouteError::OutcomeUnknown {
+                    reason: error.to_string(),
+                })
         })
     }
 }

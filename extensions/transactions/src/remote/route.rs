@@ -19,7 +19,10 @@ pub(super) struct RemoteRoute(pub(super) RemotePartitions<Tablet>);
 
 impl Route for RemoteRoute {
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
-        self.0.map().partition_of(key).map(|partition| partition.group_after_split(key))
+        self.0
+            .map()
+            .partition_of(key)
+            .map(|partition| partition.group_after_split(key))
     }
 
     fn span_of(&self, key: &[u8]) -> Option<Span> {
@@ -61,7 +64,11 @@ impl Route for RemoteRoute {
 }
 
 impl TurnHost for HostChannel {
-    fn request(&self, request: TurnRequest, deadline: Time) -> BoxFuture<'_, Result<TurnResponse, Error>> {
+    fn request(
+        &self,
+        request: TurnRequest,
+        deadline: Time,
+    ) -> BoxFuture<'_, Result<TurnResponse, Error>> {
         self.call(request, deadline).boxed()
     }
 }

@@ -30,14 +30,44 @@ pub(super) struct Tablet0 {
 }
 
 impl From<Tablet> for Tablet0 {
-    fn from(Tablet { versions, locks, outcomes, clock, now_ms, .. }: Tablet) -> Self {
-        Self { versions, locks, outcomes, clock, now_ms }
+    fn from(
+        Tablet {
+            versions,
+            locks,
+            outcomes,
+            clock,
+            now_ms,
+            ..
+        }: Tablet,
+    ) -> Self {
+        Self {
+            versions,
+            locks,
+            outcomes,
+            clock,
+            now_ms,
+        }
     }
 }
 
 impl From<Tablet0> for Tablet {
-    fn from(Tablet0 { versions, locks, outcomes, clock, now_ms }: Tablet0) -> Self {
-        Self { versions, locks, outcomes, clock, now_ms, ..Self::default() }
+    fn from(
+        Tablet0 {
+            versions,
+            locks,
+            outcomes,
+            clock,
+            now_ms,
+        }: Tablet0,
+    ) -> Self {
+        Self {
+            versions,
+            locks,
+            outcomes,
+            clock,
+            now_ms,
+            ..Self::default()
+        }
     }
 }
 
@@ -69,13 +99,45 @@ impl From<Tablet> for Tablet1 {
             alarms,
             load,
         } = tablet;
-        let base = Tablet0 { versions, locks, outcomes, clock, now_ms };
-        Self { base, range_locks, prepared_ranges, queues, holds: holds.into(), alarms, load }
+        let base = Tablet0 {
+            versions,
+            locks,
+            outcomes,
+            clock,
+            now_ms,
+        };
+        Self {
+            base,
+            range_locks,
+            prepared_ranges,
+            queues,
+            holds: holds.into(),
+            alarms,
+            load,
+        }
     }
 }
 
 impl From<Tablet1> for Tablet {
-    fn from(Tablet1 { base, range_locks, prepared_ranges, queues, holds, alarms, load }: Tablet1) -> Self {
-        Self { range_locks, prepared_ranges, queues, holds: holds.into(), alarms, load, ..base.into() }
+    fn from(
+        Tablet1 {
+            base,
+            range_locks,
+            prepared_ranges,
+            queues,
+            holds,
+            alarms,
+            load,
+        }: Tablet1,
+    ) -> Self {
+        Self {
+            range_locks,
+            prepared_ranges,
+            queues,
+            holds: holds.into(),
+            alarms,
+            load,
+            ..base.into()
+        }
     }
 }

@@ -35,7 +35,10 @@ impl From<Holds> for Holds1 {
 
 impl From<Holds1> for Holds {
     fn from(Holds1(by_timestamp): Holds1) -> Self {
-        Self { by_timestamp, scopes: BTreeMap::new() }
+        Self {
+            by_timestamp,
+            scopes: BTreeMap::new(),
+        }
     }
 }
 
@@ -53,7 +56,9 @@ struct Hold {
 impl Holds {
     /// Returns true if a holder of `timestamp` has a range for which `fits` is true.
     pub(super) fn covers(&self, timestamp: HybridTime, fits: impl Fn(&KeyRange) -> bool) -> bool {
-        self.by_timestamp.get(&timestamp).is_some_and(|hold| hold.covers(&self.scopes, fits))
+        self.by_timestamp
+            .get(&timestamp)
+            .is_some_and(|hold| hold.covers(&self.scopes, fits))
     }
 
     /// Returns true if no further hold is possible at `now`, not even for a backup.
@@ -62,7 +67,9 @@ impl Holds {
     }
 
     pub(super) fn leases(&self) -> impl Iterator<Item = Lease> {
-        self.by_timestamp.values().flat_map(|hold| hold.leases.values().copied())
+        self.by_timestamp
+            .values()
+            .flat_map(|hold| hold.leases.values().copied())
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -77,20 +84,36 @@ impl Holds {
         lease: Lease,
     ) -> Result<(), Refusal> {
         // The range of an ID must not grow at a timestamp that was not checked.
-        if self.by_timestamp.iter().any(|(held, hold)| *held != timestamp && hold.leases.contains_key(&id))
+        if self
+            .by_timestamp
+            .iter()
+            .any(|(held, hold)| *held != timestamp && hold.leases.contains_key(&id))
             && self.scopes.get(&id) != scope.as_ref()
         {
             self.release(id);
         }
-        let exists = self.by_timestamp.get(&timestamp).is_some_and(|hold| hold.leases.contains_key(&id));
-        let holders = self.by_timestamp.values().flat_map(|hold| hold.leases.keys());
-        let readers = holders.clone().filter(|id| !is_backup(self.scopes.get(id))).count();
+        let exists = self
+            .by_timestamp
+            .get(&timestamp)
+            .is_some_and(|hold| hold.leases.contains_key(&id));
+        let holders = self
+            .by_timestamp
+            .values()
+            .flat_map(|hold| hold.leases.keys());
+        let readers = holders
+            .clone()
+            .filter(|id| !is_backup(self.scopes.get(id)))
+            .count();
         let has_place = holders.count() < HOLDS_MAX + RESERVED_HOLDS
             && (readers < HOLDS_MAX || is_backup(scope.as_ref()));
         if !exists && !has_place {
             return Err(Refusal::TooManyHolds);
         }
-        self.by_timestamp.entry(timestamp).or_default().leases.insert(id, lease);
+        self.by_timestamp
+            .entry(timestamp)
+            .or_default()
+            .leases
+            .insert(id, lease);
         match scope {
             Some(scope) => self.scopes.insert(id, scope),
             None => self.scopes.remove(&id),
@@ -119,17 +142,24 @@ impl Holds {
             hold.leases.retain(|id, lease| keeps(*id, *lease));
             !hold.leases.is_empty()
         });
-        self.scopes.retain(|id, _| self.by_timestamp.values().any(|hold| hold.leases.contains_key(id)));
+        self.scopes.retain(|id, _| {
+            self.by_timestamp
+                .values()
+                .any(|hold| hold.leases.contains_key(id))
+        });
     }
 
     /// Keeps the held versions of `key`, before its versions below `time` are removed from `values`.
     pub(super) fn keep(&mut self, values: &VersionMap, key: &Bytes, time: HybridTime) {
         for (timestamp, hold) in self.by_timestamp.range_mut(..time) {
             if hold.covers(&self.scopes, |range| range.contains(key))
-                && let Some((time, write)) = values.at(key, *timestamp).filter(|(_, write)| write.0.is_some())
+                && let Some((time, write)) = values
+                    .at(key, *timestamp)
+                    .filter(|(_, write)| write.0.is_some())
             {
                 hold.bytes += version_bytes(key, write.0.as_ref());
-                hold.versions.insert(key.clone(), Version::written(write.clone(), time));
+                hold.versions
+                    .insert(key.clone(), Version::written(write.clone(), time));
             }
         }
     }
@@ -141,25 +171,43 @@ impl Holds {
 
     /// Returns the lowest key at or above `from` that the hold on `timestamp` has kept.
     pub(super) fn next_key(&self, from: &Bytes, timestamp: HybridTime) -> Option<&Bytes> {
-        self.by_timestamp.get(&timestamp)?.versions.get_next(from).map(|(key, _)| key)
+        self.by_timestamp
+            .get(&timestamp)?
+            .versions
+            .get_next(from)
+            .map(|(key, _)| key)
     }
 
     /// Moves the versions of the keys at or above `at`. Both halves keep all leases.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let split = |(timestamp, hold): (&HybridTime, &mut Hold)| {
             let versions = ord_map::take_where(&mut hold.versions, |key| **key >= *at);
-            let bytes =
-                versions.iter().map(|(key, version)| version_bytes(key, version.value.as_ref())).sum();
+            let bytes = versions
+                .iter()
+                .map(|(key, version)| version_bytes(key, version.value.as_ref()))
+                .sum();
             hold.bytes = hold.bytes.saturating_sub(bytes);
-            (*timestamp, Hold { leases: hold.leases.clone(), versions, bytes })
+            (
+                *timestamp,
+                Hold {
+                    leases: hold.leases.clone(),
+                    versions,
+                    bytes,
+                },
+            )
         };
-        Self { by_timestamp: self.by_timestamp.iter_mut().map(split).collect(), scopes: self.scopes.clone() }
+        Self {
+            by_timestamp: self.by_timestamp.iter_mut().map(split).collect(),
+            scopes: self.scopes.clone(),
+        }
     }
 }
 
 impl Hold {
     fn covers(&self, scopes: &BTreeMap<u64, HoldScope>, fits: impl Fn(&KeyRange) -> bool) -> bool {
-        self.leases.keys().any(|id| scopes.get(id).is_none_or(|scope| fits(&scope.range)))
+        self.leases
+            .keys()
+            .any(|id| scopes.get(id).is_none_or(|scope| fits(&scope.range)))
     }
 }
 

@@ -23,7 +23,12 @@ impl Tablet {
         self.load.is_some_and(|load| !load.is_finished)
     }
 
-    pub(super) fn apply_load(&mut self, id: u64, action: LoadAction, limits: Limits) -> Result<Reply, Reply> {
+    pub(super) fn apply_load(
+        &mut self,
+        id: u64,
+        action: LoadAction,
+        limits: Limits,
+    ) -> Result<Reply, Reply> {
         match (action, self.load.filter(|load| load.id == id)) {
             (LoadAction::Check, None) => self.check_loadable()?,
             (LoadAction::Begin(timestamp), None) => self.begin_load(id, timestamp, limits)?,
@@ -37,30 +42,52 @@ impl Tablet {
                 }
             }
             (LoadAction::Count, Some(load)) => {
-                return Ok(Reply::Loaded((!load.is_finished).then(|| self.versions.key_count() as u64)));
+                return Ok(Reply::Loaded(
+                    (!load.is_finished).then(|| self.versions.key_count() as u64),
+                ));
             }
             (
-                LoadAction::Write(_) | LoadAction::Finish | LoadAction::Count | LoadAction::FinishWith(_),
+                LoadAction::Write(_)
+                | LoadAction::Finish
+                | LoadAction::Count
+                | LoadAction::FinishWith(_),
                 None,
             ) => {
                 return Err(Reply::Refused(Refusal::NoSuchLoad));
             }
-            (LoadAction::CheckAbort | LoadAction::Abort, Some(Load { is_finished: true, .. })) => {
+            (
+                LoadAction::CheckAbort | LoadAction::Abort,
+                Some(Load {
+                    is_finished: true, ..
+                }),
+            ) => {
                 return Err(Reply::Refused(Refusal::LoadFinished));
             }
             (LoadAction::CheckAbort, _)
             | (LoadAction::Abort, None)
             | (LoadAction::Check | LoadAction::Begin(_), Some(_))
-            | (_, Some(Load { is_finished: true, .. })) => {}
+            | (
+                _,
+                Some(Load {
+                    is_finished: true, ..
+                }),
+            ) => {}
             (LoadAction::Write(entries), Some(Load { time, .. })) => {
                 self.check_alarms()?;
-                entries.into_iter().for_each(|(key, value)| self.versions.load(key, value, time));
+                entries
+                    .into_iter()
+                    .for_each(|(key, value)| self.versions.load(key, value, time));
             }
-            (LoadAction::FinishWith(count), Some(_)) if count != self.versions.key_count() as u64 => {
+            (LoadAction::FinishWith(count), Some(_))
+                if count != self.versions.key_count() as u64 =>
+            {
                 return Err(Reply::Refused(Refusal::LoadChanged));
             }
             (LoadAction::Finish | LoadAction::FinishWith(_), Some(load)) => {
-                self.load = Some(Load { is_finished: true, ..load });
+                self.load = Some(Load {
+                    is_finished: true,
+                    ..load
+                });
             }
             (LoadAction::Abort, Some(Load { time, .. })) => {
                 self.versions.reset(time, &mut self.holds);
@@ -74,7 +101,9 @@ impl Tablet {
         if self.is_loading() {
             return Err(Reply::Refused(Refusal::OtherLoad));
         }
-        if self.live_keys(&KeyRange::all()).next().is_some() || !self.lock_records(None, 1).is_empty() {
+        if self.live_keys(&KeyRange::all()).next().is_some()
+            || !self.lock_records(None, 1).is_empty()
+        {
             return Err(Reply::Refused(Refusal::NotEmpty));
         }
         Ok(())
@@ -87,7 +116,11 @@ impl Tablet {
         self.observe(timestamp, limits)?;
         self.clock.advance(time);
         self.versions.reset(time, &mut self.holds);
-        self.load = Some(Load { id, time, is_finished: false });
+        self.load = Some(Load {
+            id,
+            time,
+            is_finished: false,
+        });
         Ok(())
     }
 }

@@ -46,27 +46,51 @@ impl Locks {
     fn conflicting_locks(&self, key: &Bytes, is_write: bool) -> impl Iterator<Item = &Lock> {
         let locks = self.locks_on(key);
         let conflicts_with_readers = is_write || locks.len() >= READERS_MAX;
-        locks.iter().filter(move |lock| conflicts_with_readers || lock.write.is_some())
+        locks
+            .iter()
+            .filter(move |lock| conflicts_with_readers || lock.write.is_some())
     }
 
     /// Returns true if a lock conflicts with a read or a write of `key`. Ignores the attempt with the number `ignored`.
-    pub(super) fn is_locked_against(&self, key: &Bytes, is_write: bool, ignored: Option<u64>) -> bool {
-        self.conflicting_locks(key, is_write).any(|lock| Some(lock.holder.number) != ignored)
+    pub(super) fn is_locked_against(
+        &self,
+        key: &Bytes,
+        is_write: bool,
+        ignored: Option<u64>,
+    ) -> bool {
+        self.conflicting_locks(key, is_write)
+            .any(|lock| Some(lock.holder.number) != ignored)
     }
 
     /// Returns a lock of another attempt that conflicts with a read or a write of `key`.
-    pub(super) fn conflicting_lock(&self, attempt: &Attempt, key: &Bytes, is_write: bool) -> Option<HeldKey> {
-        let lock = self.conflicting_locks(key, is_write).find(|lock| lock.holder != *attempt)?;
-        Some(HeldKey { key: key.clone(), holder: lock.holder.clone() })
+    pub(super) fn conflicting_lock(
+        &self,
+        attempt: &Attempt,
+        key: &Bytes,
+        is_write: bool,
+    ) -> Option<HeldKey> {
+        let lock = self
+            .conflicting_locks(key, is_write)
+            .find(|lock| lock.holder != *attempt)?;
+        Some(HeldKey {
+            key: key.clone(),
+            holder: lock.holder.clone(),
+        })
     }
 
     /// Returns a write lock of another attempt in `range`.
     pub(super) fn writer_in(&self, range: &KeyRange, attempt: &Attempt) -> Option<HeldKey> {
-        let locked = self.by_key.range(range.start.0.clone()..).take_while(|(key, _)| range.contains(key));
+        let locked = self
+            .by_key
+            .range(range.start.0.clone()..)
+            .take_while(|(key, _)| range.contains(key));
         let (key, lock) = locked
             .filter_map(|(key, locks)| Some((key, locks.first()?)))
             .find(|(_, lock)| lock.write.is_some() && lock.holder != *attempt)?;
-        Some(HeldKey { key: key.clone(), holder: lock.holder.clone() })
+        Some(HeldKey {
+            key: key.clone(),
+            holder: lock.holder.clone(),
+        })
     }
 
     /// Returns the lowest locked key at or above `from`.
@@ -76,15 +100,30 @@ impl Locks {
 
     /// Returns the prepared write of `key`, if it may commit at or before `timestamp`.
     pub(super) fn intent(&self, key: &Bytes, timestamp: HybridTime) -> Option<(Attempt, Write)> {
-        let lock = self.locks_on(key).first().filter(|lock| lock.time <= timestamp)?;
+        let lock = self
+            .locks_on(key)
+            .first()
+            .filter(|lock| lock.time <= timestamp)?;
         lock.write.clone().map(|write| (lock.holder.clone(), write))
     }
 
     /// Locks a key that has no [conflicting lock](Self::conflicting_lock). Does nothing if `holder` already locks the key.
-    pub(super) fn acquire(&mut self, holder: &Attempt, Access { key, write, .. }: Access, time: HybridTime) {
+    pub(super) fn acquire(
+        &mut self,
+        holder: &Attempt,
+        Access { key, write, .. }: Access,
+        time: HybridTime,
+    ) {
         if !self.holds(&key, holder) {
-            self.by_holder.entry(holder.clone()).or_default().push(key.clone());
-            self.by_key.entry(key).or_default().push(Lock { holder: holder.clone(), time, write });
+            self.by_holder
+                .entry(holder.clone())
+                .or_default()
+                .push(key.clone());
+            self.by_key.entry(key).or_default().push(Lock {
+                holder: holder.clone(),
+                time,
+                write,
+            });
         }
     }
 
@@ -92,7 +131,10 @@ impl Locks {
     pub(super) fn release(&mut self, holder: &Attempt, mut prepared: impl FnMut(Bytes, Write)) {
         for key in self.by_holder.remove(holder).unwrap_or_default() {
             let mut locks = self.by_key.remove(&key).unwrap_or_default();
-            let released = locks.iter().position(|lock| lock.holder == *holder).map(|at| locks.remove(at));
+            let released = locks
+                .iter()
+                .position(|lock| lock.holder == *holder)
+                .map(|at| locks.remove(at));
             if !locks.is_empty() {
                 self.by_key.insert(key.clone(), locks);
             }
@@ -106,12 +148,25 @@ impl Locks {
     pub(super) fn holders(&self, after: Option<&Attempt>) -> impl Iterator<Item = LockRecord> {
         let record = |(holder, keys): (&Attempt, &Keys)| {
             let key = keys.first()?;
-            let time = self.locks_on(key).iter().find(|lock| lock.holder == *holder)?.time;
-            let held_key = HeldKey { key: key.clone(), holder: holder.clone() };
-            Some(LockRecord { held_key, key_count: keys.len() as u64, time })
+            let time = self
+                .locks_on(key)
+                .iter()
+                .find(|lock| lock.holder == *holder)?
+                .time;
+            let held_key = HeldKey {
+                key: key.clone(),
+                holder: holder.clone(),
+            };
+            Some(LockRecord {
+                held_key,
+                key_count: keys.len() as u64,
+                time,
+            })
         };
         let start = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_holder.range((start, Bound::Unbounded)).filter_map(record)
+        self.by_holder
+            .range((start, Bound::Unbounded))
+            .filter_map(record)
     }
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
@@ -123,7 +178,12 @@ impl Locks {
     fn of_keys(by_key: OrdMap<Bytes, SmallVec<[Lock; 1]>>) -> Self {
         let mut by_holder: OrdMap<Attempt, Keys> = OrdMap::default();
         for (key, locks) in &by_key {
-            locks.iter().for_each(|lock| by_holder.entry(lock.holder.clone()).or_default().push(key.clone()));
+            locks.iter().for_each(|lock| {
+                by_holder
+                    .entry(lock.holder.clone())
+                    .or_default()
+                    .push(key.clone())
+            });
         }
         Self { by_key, by_holder }
     }

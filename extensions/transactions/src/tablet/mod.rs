@@ -40,8 +40,8 @@ use self::versions::Versions;
 use crate::mutation::mutated;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Command, Commit, Conditions, HeldKey, HoldScope, Keys, LISTED_LOCKS_MAX, Lease, Limits,
-    Query, QueueAction, Refusal, Reply, Resolution, Step, Verdict,
+    Access, Answer, Command, Commit, Conditions, HeldKey, HoldScope, Keys, LISTED_LOCKS_MAX, Lease,
+    Limits, Query, QueueAction, Refusal, Reply, Resolution, Step, Verdict,
 };
 use crate::range::covers;
 use crate::time::{HybridClock, HybridTime};
@@ -88,7 +88,9 @@ impl Tablet {
     /// Advances the clock to a coordinator's timestamp, unless the timestamp is too far ahead of log time, which follows a majority's clocks.
     fn observe(&mut self, time: HybridTime, limits: Limits) -> Result<(), Reply> {
         let ahead_max = Duration::from_millis(limits.clock_ahead_max_ms);
-        self.clock.observe(time, LogTime(self.now_ms), ahead_max).map_err(Reply::ClockAhead)
+        self.clock
+            .observe(time, LogTime(self.now_ms), ahead_max)
+            .map_err(Reply::ClockAhead)
     }
 
     /// Returns a timestamp above all that the tablet has observed. Log time is not used: it may be further ahead than any clock's bound,
@@ -98,23 +100,46 @@ impl Tablet {
     }
 
     fn check_undecided(&self, attempt: &Attempt) -> Result<(), Reply> {
-        self.outcomes.verdict_of(attempt).map_or(Ok(()), |verdict| Err(Reply::Decided(verdict)))
+        self.outcomes
+            .verdict_of(attempt)
+            .map_or(Ok(()), |verdict| Err(Reply::Decided(verdict)))
     }
 
     /// Applies a step. `now` is the log time of its entry, by which leases are measured.
     fn step(&mut self, step: Step, limits: Limits, now: LogTime) -> Result<Reply, Reply> {
-        let lease = |duration_ms| Lease { renewed_ms: now.0, duration_ms };
+        let lease = |duration_ms| Lease {
+            renewed_ms: now.0,
+            duration_ms,
+        };
         match step {
-            Step::Prepare { attempt, after, accesses } => {
-                self.prepare(&attempt, after, accesses, Conditions::default(), limits)
-            }
-            Step::PrepareIf { attempt, after, accesses, conditions } => {
-                self.prepare(&attempt, after, accesses, *conditions, limits)
-            }
-            Step::Commit { attempt, after, accesses, prepared, encoded_result } => {
+            Step::Prepare {
+                attempt,
+                after,
+                accesses,
+            } => self.prepare(&attempt, after, accesses, Conditions::default(), limits),
+            Step::PrepareIf {
+                attempt,
+                after,
+                accesses,
+                conditions,
+            } => self.prepare(&attempt, after, accesses, *conditions, limits),
+            Step::Commit {
+                attempt,
+                after,
+                accesses,
+                prepared,
+                encoded_result,
+            } => {
                 let (conditions, prepared) = (Conditions::default(), (prepared, Vec::new()));
                 self.commit(
-                    CommitRequest { attempt, after, accesses, conditions, prepared, encoded_result },
+                    CommitRequest {
+                        attempt,
+                        after,
+                        accesses,
+                        conditions,
+                        prepared,
+                        encoded_result,
+                    },
                     limits,
                 )
             }
@@ -129,7 +154,14 @@ impl Tablet {
             } => {
                 let (conditions, prepared) = (*conditions, (prepared, prepared_ranges));
                 self.commit(
-                    CommitRequest { attempt, after, accesses, conditions, prepared, encoded_result },
+                    CommitRequest {
+                        attempt,
+                        after,
+                        accesses,
+                        conditions,
+                        prepared,
+                        encoded_result,
+                    },
                     limits,
                 )
             }
@@ -143,19 +175,32 @@ impl Tablet {
                 Ok(Reply::Decided(Verdict::Aborted))
             }
             Step::Withdraw(name) => self.withdraw(name, limits),
-            Step::Close { moment: timestamp, .. } => self.observe(timestamp, limits).map(|()| Reply::Done),
+            Step::Close {
+                moment: timestamp, ..
+            } => self.observe(timestamp, limits).map(|()| Reply::Done),
             Step::Collect(_) => Ok(Reply::Done),
-            Step::Queue { key, ticket, action } => Ok(Reply::Queued(self.queues.apply(&key, ticket, action))),
+            Step::Queue {
+                key,
+                ticket,
+                action,
+            } => Ok(Reply::Queued(self.queues.apply(&key, ticket, action))),
             Step::ExpireTickets { before, .. } => {
                 self.queues.expire(before);
                 Ok(Reply::Done)
             }
-            Step::Hold { id, moment: timestamp, lease_ms, .. } => {
-                self.hold((id, None), timestamp, lease(lease_ms), limits)
-            }
-            Step::ScopedHold { id, moment: timestamp, lease_ms, scope, .. } => {
-                self.hold((id, Some(scope)), timestamp, lease(lease_ms), limits)
-            }
+            Step::Hold {
+                id,
+                moment: timestamp,
+                lease_ms,
+                ..
+            } => self.hold((id, None), timestamp, lease(lease_ms), limits),
+            Step::ScopedHold {
+                id,
+                moment: timestamp,
+                lease_ms,
+                scope,
+                ..
+            } => self.hold((id, Some(scope)), timestamp, lease(lease_ms), limits),
             Step::EvictHolds(_) => {
                 self.holds.evict_readers();
                 Ok(Reply::Done)
@@ -189,32 +234,52 @@ impl Tablet {
             conditions.ranges.clear();
         }
         let time = self.tick();
-        accesses.into_iter().for_each(|access| self.locks.acquire(attempt, access, time));
-        conditions.ranges.into_iter().for_each(|part| self.range_locks.acquire(attempt, part, time));
+        accesses
+            .into_iter()
+            .for_each(|access| self.locks.acquire(attempt, access, time));
+        conditions
+            .ranges
+            .into_iter()
+            .for_each(|part| self.range_locks.acquire(attempt, part, time));
         Ok(Reply::Prepared(time))
     }
 
     fn commit(&mut self, request: CommitRequest, limits: Limits) -> Result<Reply, Reply> {
-        let CommitRequest { attempt, after, accesses, conditions, prepared: (keys, ranges), encoded_result } =
-            request;
+        let CommitRequest {
+            attempt,
+            after,
+            accesses,
+            conditions,
+            prepared: (keys, ranges),
+            encoded_result,
+        } = request;
         self.admit(&attempt, limits)?;
         let checked = self
             .observe(after, limits)
             .and_then(|()| self.validate(Phase::Commit, &attempt, &accesses, &conditions));
         // The coordinator releases the attempt's locks after this rejection, so the attempt must never commit.
         checked.inspect_err(|_| self.outcomes.record_ended(attempt.clone(), self.now_ms))?;
-        let commit = Commit { number: attempt.number, time: self.tick(), encoded_result };
-        for (key, write) in accesses.into_iter().filter_map(|access| Some((access.key, access.write?))) {
+        let commit = Commit {
+            number: attempt.number,
+            time: self.tick(),
+            encoded_result,
+        };
+        for (key, write) in accesses
+            .into_iter()
+            .filter_map(|access| Some((access.key, access.write?)))
+        {
             self.versions.write(key, write, commit.time, self.now_ms);
         }
         for ticket in conditions.tickets.iter().filter(|ticket| ticket.is_last) {
-            self.queues.apply(&ticket.key, ticket.id, QueueAction::Leave);
+            self.queues
+                .apply(&ticket.key, ticket.id, QueueAction::Leave);
         }
         let prepared = (!keys.is_empty() || !ranges.is_empty()).then_some(keys);
         if !ranges.is_empty() {
             self.prepared_ranges.insert(attempt.name.clone(), ranges);
         }
-        self.outcomes.commit(attempt.name, commit.clone(), prepared, self.now_ms);
+        self.outcomes
+            .commit(attempt.name, commit.clone(), prepared, self.now_ms);
         Ok(Reply::Decided(Verdict::Committed(commit)))
     }
 
@@ -232,12 +297,17 @@ impl Tablet {
         if self.is_loading() {
             return Err(Reply::Refused(Refusal::Loading));
         }
-        let range = scope.as_ref().map_or_else(KeyRange::all, |scope| scope.range.clone());
+        let range = scope
+            .as_ref()
+            .map_or_else(KeyRange::all, |scope| scope.range.clone());
         if self.is_collected(timestamp, |held| covers(held, &range)) {
             return Err(Reply::Refused(Refusal::Collected(self.versions.horizon())));
         }
         self.observe(timestamp, limits)?;
-        self.holds.renew(timestamp, (id, scope), lease).map(|()| Reply::Done).map_err(Reply::Refused)
+        self.holds
+            .renew(timestamp, (id, scope), lease)
+            .map(|()| Reply::Done)
+            .map_err(Reply::Refused)
     }
 
     /// Checks that the primary may decide the attempt. A name from the future is rejected without a record: evicting such a record later
@@ -288,17 +358,24 @@ impl StateMachine for Tablet {
         crate::tests::trace::recorder::on_apply(self, at, &command);
         self.now_ms = self.now_ms.max(at.time.0);
         let mut count = command.keys().count() * COLLECTED_PER_KEY;
-        let Command { limits, resolutions, step } = command;
+        let Command {
+            limits,
+            resolutions,
+            step,
+        } = command;
         if matches!(step, Step::Collect(_)) {
             count = count.max(COLLECTED_MAX);
         }
         self.holds.expire(at.time);
         self.alarms.retain(|_, lease| !lease.is_expired(at.time));
-        self.versions.collect(self.now_ms, limits, count, &mut self.holds);
+        self.versions
+            .collect(self.now_ms, limits, count, &mut self.holds);
         self.outcomes.collect(self.now_ms, limits, count);
         for resolution in resolutions {
             match resolution {
-                Resolution::Finish { attempt, committed, .. } => self.finish(attempt, committed, limits),
+                Resolution::Finish {
+                    attempt, committed, ..
+                } => self.finish(attempt, committed, limits),
                 Resolution::Settle(name) => self.settle(name),
             }
         }
@@ -329,12 +406,15 @@ impl Queryable for Tablet {
         #[cfg(test)]
         crate::tests::trace::recorder::on_query(self, &query);
         match query {
-            Query::Read { keys, moment: timestamp } => self.read(keys, timestamp).unwrap_or_else(identity),
+            Query::Read {
+                keys,
+                moment: timestamp,
+            } => self.read(keys, timestamp).unwrap_or_else(identity),
             Query::Scan(query) => self.scan(query).unwrap_or_else(identity),
             Query::Verdict(attempt) => Answer::Verdict(self.outcomes.verdict_of(&attempt)),
-            Query::Holds(HeldKey { key, holder }) => {
-                Answer::Holds(self.locks.holds(&key, &holder) || self.range_locks.is_held_by(&holder))
-            }
+            Query::Holds(HeldKey { key, holder }) => Answer::Holds(
+                self.locks.holds(&key, &holder) || self.range_locks.is_held_by(&holder),
+            ),
             Query::Leftovers(_) => Answer::Leftovers(self.leftovers(None)),
             Query::MoreLeftovers { after, .. } => Answer::Leftovers(self.leftovers(Some(&after))),
             Query::PreparedRanges(name) => {
@@ -375,10 +455,20 @@ impl Partition for Tablet {
     }
 
     fn impediments(&self, now: LogTime) -> Vec<Impediment> {
-        let alarms = self.alarms.iter().filter(|(_, lease)| !lease.is_expired(now));
+        let alarms = self
+            .alarms
+            .iter()
+            .filter(|(_, lease)| !lease.is_expired(now));
         let loading = self.is_loading().then_some(Impediment::Restoring);
-        let exhausted = self.holds.are_exhausted(now).then_some(Impediment::HoldsExhausted);
-        alarms.map(|(host, _)| Impediment::Full(*host)).chain(loading).chain(exhausted).collect()
+        let exhausted = self
+            .holds
+            .are_exhausted(now)
+            .then_some(Impediment::HoldsExhausted);
+        alarms
+            .map(|(host, _)| Impediment::Full(*host))
+            .chain(loading)
+            .chain(exhausted)
+            .collect()
     }
 
     fn split_off(&mut self, at: &[u8]) -> Self {
@@ -391,7 +481,9 @@ impl Partition for Tablet {
             clock: self.clock,
             now_ms: self.now_ms,
             range_locks: self.range_locks.split_off(at),
-            prepared_ranges: ord_map::take_where(&mut self.prepared_ranges, |name| *name.primary >= *at),
+            prepared_ranges: ord_map::take_where(&mut self.prepared_ranges, |name| {
+                *name.primary >= *at
+            }),
             queues: self.queues.split_off(at),
             holds: self.holds.split_off(at),
             alarms: self.alarms.clone(),

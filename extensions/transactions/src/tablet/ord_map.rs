@@ -50,7 +50,9 @@ pub(super) fn take_where<K: Ord + Clone, V: Clone>(
     map: &mut OrdMap<K, V>,
     matches: impl Fn(&K) -> bool,
 ) -> OrdMap<K, V> {
-    let (taken, kept) = mem::take(map).into_iter().partition(|(key, _)| matches(key));
+    let (taken, kept) = mem::take(map)
+        .into_iter()
+        .partition(|(key, _)| matches(key));
     *map = kept;
     taken
 }

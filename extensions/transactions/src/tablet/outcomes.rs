@@ -36,7 +36,8 @@ pub(super) struct Outcomes {
 }
 
 fn bytes_of(name: &TransactionName, commit: Option<&Commit>) -> u64 {
-    RECORD_BYTES + (name.primary.len() + commit.map_or(0, |commit| commit.encoded_result.len())) as u64
+    RECORD_BYTES
+        + (name.primary.len() + commit.map_or(0, |commit| commit.encoded_result.len())) as u64
 }
 
 impl Outcomes {
@@ -46,13 +47,20 @@ impl Outcomes {
             return Some(Verdict::Committed(commit.clone()));
         }
         match self.settled.get(name) {
-            Some((_, commit)) => Some(commit.clone().map_or(Verdict::Withdrawn, Verdict::Committed)),
-            None => (name.created_at < self.floor).then_some(Verdict::Forgotten { floor: self.floor }),
+            Some((_, commit)) => Some(
+                commit
+                    .clone()
+                    .map_or(Verdict::Withdrawn, Verdict::Committed),
+            ),
+            None => {
+                (name.created_at < self.floor).then_some(Verdict::Forgotten { floor: self.floor })
+            }
         }
     }
 
     pub(super) fn verdict_of(&self, attempt: &Attempt) -> Option<Verdict> {
-        self.verdict_of_name(&attempt.name).or_else(|| self.ended.get(attempt).map(|_| Verdict::Aborted))
+        self.verdict_of_name(&attempt.name)
+            .or_else(|| self.ended.get(attempt).map(|_| Verdict::Aborted))
     }
 
     /// Expires the names that were created up to `time`, and have no record here.
@@ -81,7 +89,8 @@ impl Outcomes {
         if is_settled {
             self.record_settled(name, Some(commit), now_ms);
         } else {
-            self.unsettled.insert(name, (commit, prepared.unwrap_or_default()));
+            self.unsettled
+                .insert(name, (commit, prepared.unwrap_or_default()));
         }
     }
 
@@ -109,20 +118,33 @@ impl Outcomes {
 
     /// Returns the unsettled commits after `after`, oldest first.
     pub(super) fn unsettled(&self, after: Option<&Attempt>) -> impl Iterator<Item = Unsettled> {
-        let start = after.map_or(Bound::Unbounded, |after| Bound::Included(after.name.clone()));
+        let start = after.map_or(Bound::Unbounded, |after| {
+            Bound::Included(after.name.clone())
+        });
         let commits =
-            self.unsettled.range((start, Bound::Unbounded)).map(|(name, (commit, keys))| Unsettled {
-                attempt: Attempt { name: name.clone(), number: commit.number },
-                time: commit.time,
-                keys: keys.clone(),
-            });
+            self.unsettled
+                .range((start, Bound::Unbounded))
+                .map(|(name, (commit, keys))| Unsettled {
+                    attempt: Attempt {
+                        name: name.clone(),
+                        number: commit.number,
+                    },
+                    time: commit.time,
+                    keys: keys.clone(),
+                });
         commits.filter(move |commit| Some(&commit.attempt) > after)
     }
 
     /// Returns the next record to expire: its name's creation timestamp, its log time, and whether it is in `settled`.
     fn oldest(&self) -> Option<(HybridTime, u64, bool)> {
-        let settled = self.settled.get_min().map(|(name, (at_ms, _))| (name.created_at, *at_ms, true));
-        let ended = self.ended.get_min().map(|(attempt, at_ms)| (attempt.name.created_at, *at_ms, false));
+        let settled = self
+            .settled
+            .get_min()
+            .map(|(name, (at_ms, _))| (name.created_at, *at_ms, true));
+        let ended = self
+            .ended
+            .get_min()
+            .map(|(attempt, at_ms)| (attempt.name.created_at, *at_ms, false));
         settled.into_iter().chain(ended).min()
     }
 
@@ -134,7 +156,9 @@ impl Outcomes {
     /// Removes up to `count` expired records, and further records while the byte limit is exceeded.
     pub(super) fn collect(&mut self, now_ms: u64, limits: Limits, count: usize) {
         for removed in 0..count + EXCESS_COLLECTED_MAX {
-            let Some((created_at, at_ms, is_settled)) = self.oldest() else { return };
+            let Some((created_at, at_ms, is_settled)) = self.oldest() else {
+                return;
+            };
             let is_due = removed < count && now_ms.saturating_sub(at_ms) >= limits.outcome_ms;
             if !is_due && self.bytes <= limits.outcome_bytes_max {
                 return;
@@ -146,7 +170,8 @@ impl Outcomes {
                 ord_map::pop_first(&mut self.settled)
                     .map(|(name, (_, commit))| bytes_of(&name, commit.as_ref()))
             } else {
-                ord_map::pop_first(&mut self.ended).map(|(attempt, _)| bytes_of(&attempt.name, None))
+                ord_map::pop_first(&mut self.ended)
+                    .map(|(attempt, _)| bytes_of(&attempt.name, None))
             };
             self.bytes = self.bytes.saturating_sub(freed.unwrap_or(0));
         }
@@ -156,9 +181,22 @@ impl Outcomes {
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let unsettled = ord_map::take_where(&mut self.unsettled, |name| *name.primary >= *at);
         let settled = ord_map::take_where(&mut self.settled, |name| *name.primary >= *at);
-        let moved: u64 = settled.iter().map(|(name, (_, commit))| bytes_of(name, commit.as_ref())).sum();
-        let shared: u64 = self.ended.iter().map(|(attempt, _)| bytes_of(&attempt.name, None)).sum();
+        let moved: u64 = settled
+            .iter()
+            .map(|(name, (_, commit))| bytes_of(name, commit.as_ref()))
+            .sum();
+        let shared: u64 = self
+            .ended
+            .iter()
+            .map(|(attempt, _)| bytes_of(&attempt.name, None))
+            .sum();
         self.bytes = self.bytes.saturating_sub(moved);
-        Self { unsettled, settled, ended: self.ended.clone(), bytes: moved + shared, floor: self.floor }
+        Self {
+            unsettled,
+            settled,
+            ended: self.ended.clone(),
+            bytes: moved + shared,
+            floor: self.floor,
+        }
     }
 }

@@ -45,25 +45,44 @@ impl Queues {
     /// Returns true if a request with `tickets` may not write `key`, or may not take a read lock on it if `is_write` is false.
     pub(super) fn rejects(&self, key: &Bytes, is_write: bool, tickets: &[TicketUse]) -> bool {
         let is_foreign = |first: &Ticket| tickets.iter().all(|ticket| ticket.id != first.id);
-        self.tickets(key).first().is_some_and(|first| (is_write || first.is_writer) && is_foreign(first))
+        self.tickets(key)
+            .first()
+            .is_some_and(|first| (is_write || first.is_writer) && is_foreign(first))
     }
 
     pub(super) fn place(&self, key: &Bytes, id: u64) -> Place {
         let tickets = self.tickets(key);
-        let position = tickets.iter().position(|ticket| ticket.id == id).map(|position| position as u32);
-        Place { position, len: tickets.len() as u32, sequence: self.sequence }
+        let position = tickets
+            .iter()
+            .position(|ticket| ticket.id == id)
+            .map(|position| position as u32);
+        Place {
+            position,
+            len: tickets.len() as u32,
+            sequence: self.sequence,
+        }
     }
 
     pub(super) fn apply(&mut self, key: &Bytes, id: u64, action: QueueAction) -> Place {
         let mut tickets = self.by_key.remove(key).unwrap_or_default();
         self.sequence = self.sequence.saturating_add(1);
-        tickets.iter_mut().filter(|ticket| ticket.id == id).for_each(|ticket| ticket.renewal = self.sequence);
+        tickets
+            .iter_mut()
+            .filter(|ticket| ticket.id == id)
+            .for_each(|ticket| ticket.renewal = self.sequence);
         match action {
-            QueueAction::Join { is_writer, replaces } => {
+            QueueAction::Join {
+                is_writer,
+                replaces,
+            } => {
                 tickets.retain(|ticket| Some(ticket.id) != replaces);
                 let has_room = tickets.len() < TICKETS_MAX && self.by_key.len() < QUEUES_MAX;
                 if has_room && tickets.iter().all(|ticket| ticket.id != id) {
-                    tickets.push(Ticket { id, is_writer, renewal: self.sequence });
+                    tickets.push(Ticket {
+                        id,
+                        is_writer,
+                        renewal: self.sequence,
+                    });
                 }
             }
             QueueAction::Renew { expire_before } => remove_expired(&mut tickets, expire_before),
@@ -95,7 +114,10 @@ impl Queues {
     }
 
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
-        Self { by_key: ord_map::take_where(&mut self.by_key, |key| **key >= *at), sequence: self.sequence }
+        Self {
+            by_key: ord_map::take_where(&mut self.by_key, |key| **key >= *at),
+            sequence: self.sequence,
+        }
     }
 }
 

@@ -39,21 +39,33 @@ impl RangeLocks {
     /// Returns a lock of another attempt that conflicts with a write of `key`.
     pub(super) fn conflicting_lock(&self, attempt: &Attempt, key: &Bytes) -> Option<HeldKey> {
         let covers = |locks: &[RangeLock]| locks.iter().any(|lock| lock.range.contains(key));
-        let (holder, _) =
-            self.by_holder.iter().find(|(holder, locks)| *holder != attempt && covers(locks))?;
-        Some(HeldKey { key: key.clone(), holder: holder.clone() })
+        let (holder, _) = self
+            .by_holder
+            .iter()
+            .find(|(holder, locks)| *holder != attempt && covers(locks))?;
+        Some(HeldKey {
+            key: key.clone(),
+            holder: holder.clone(),
+        })
     }
 
     /// Returns a lock that `attempt` must wait for because there are too many holders.
     pub(super) fn excess_lock(&self, attempt: &Attempt) -> Option<HeldKey> {
         let is_full = self.by_holder.len() >= HOLDERS_MAX && !self.is_held_by(attempt);
-        self.holders(None).next().filter(|_| is_full).map(|record| record.held_key)
+        self.holders(None)
+            .next()
+            .filter(|_| is_full)
+            .map(|record| record.held_key)
     }
 
     pub(super) fn acquire(&mut self, holder: &Attempt, part: RangePart, time: HybridTime) {
         let locks = self.by_holder.entry(holder.clone()).or_default();
         if locks.iter().all(|lock| lock.range != part.range) {
-            locks.push(RangeLock { key: part.key(), range: part.range, time });
+            locks.push(RangeLock {
+                key: part.key(),
+                range: part.range,
+                time,
+            });
         }
     }
 
@@ -64,21 +76,40 @@ impl RangeLocks {
     /// Returns a record for each holder after `after`, oldest holder first.
     pub(super) fn holders(&self, after: Option<&Attempt>) -> impl Iterator<Item = LockRecord> {
         let start = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
-        self.by_holder.range((start, Bound::Unbounded)).filter_map(|(holder, locks)| {
-            let RangeLock { key, time, .. } = locks.first()?;
-            let held_key = HeldKey { key: key.clone(), holder: holder.clone() };
-            Some(LockRecord { held_key, key_count: 0, time: *time })
-        })
+        self.by_holder
+            .range((start, Bound::Unbounded))
+            .filter_map(|(holder, locks)| {
+                let RangeLock { key, time, .. } = locks.first()?;
+                let held_key = HeldKey {
+                    key: key.clone(),
+                    holder: holder.clone(),
+                };
+                Some(LockRecord {
+                    held_key,
+                    key_count: 0,
+                    time: *time,
+                })
+            })
     }
 
     /// Cuts each lock at `at`, and returns the upper parts.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let (at, mut upper) = (Key::from(at), Self::default());
         for (holder, locks) in std::mem::take(&mut self.by_holder) {
-            for RangeLock { range: KeyRange { start, end }, time, .. } in locks {
-                let below =
-                    KeyRange::new(start.clone(), end.clone().map_or(at.clone(), |end| end.min(at.clone())));
-                let above = KeyRange { start: start.max(at.clone()), end };
+            for RangeLock {
+                range: KeyRange { start, end },
+                time,
+                ..
+            } in locks
+            {
+                let below = KeyRange::new(
+                    start.clone(),
+                    end.clone().map_or(at.clone(), |end| end.min(at.clone())),
+                );
+                let above = KeyRange {
+                    start: start.max(at.clone()),
+                    end,
+                };
                 for (half, range) in [(&mut *self, below), (&mut upper, above)] {
                     if !range.is_empty() {
                         half.acquire(&holder, RangePart::of_range(range), time);

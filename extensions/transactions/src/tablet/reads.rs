@@ -36,7 +36,11 @@ impl Tablet {
         }
     }
 
-    pub(super) fn is_collected(&self, timestamp: HybridTime, fits: impl Fn(&KeyRange) -> bool) -> bool {
+    pub(super) fn is_collected(
+        &self,
+        timestamp: HybridTime,
+        fits: impl Fn(&KeyRange) -> bool,
+    ) -> bool {
         timestamp < self.versions.horizon() && !self.holds.covers(timestamp, fits)
     }
 
@@ -46,18 +50,38 @@ impl Tablet {
             intent = None;
         }
         let held = self.holds.version(&key, timestamp).cloned();
-        Row { version: held.unwrap_or_else(|| self.versions.at(&key, timestamp)), intent, key }
+        Row {
+            version: held.unwrap_or_else(|| self.versions.at(&key, timestamp)),
+            intent,
+            key,
+        }
     }
 
-    pub(super) fn read(&self, keys: Vec<Bytes>, timestamp: Option<HybridTime>) -> Result<Answer, Answer> {
-        let timestamp = self.readable(timestamp, |held| keys.iter().all(|key| held.contains(key)))?;
-        let rows = keys.into_iter().map(|key| self.row(key, timestamp)).collect();
-        Ok(Answer::Rows { closed: self.clock.last(), rows })
+    pub(super) fn read(
+        &self,
+        keys: Vec<Bytes>,
+        timestamp: Option<HybridTime>,
+    ) -> Result<Answer, Answer> {
+        let timestamp =
+            self.readable(timestamp, |held| keys.iter().all(|key| held.contains(key)))?;
+        let rows = keys
+            .into_iter()
+            .map(|key| self.row(key, timestamp))
+            .collect();
+        Ok(Answer::Rows {
+            closed: self.clock.last(),
+            rows,
+        })
     }
 
     /// Returns the first rows of a range that have a value or a prepared write.
     pub(super) fn scan(&self, query: ScanQuery) -> Result<Answer, Answer> {
-        let ScanQuery { part, moment, rows_max, only_intents } = query;
+        let ScanQuery {
+            part,
+            moment,
+            rows_max,
+            only_intents,
+        } = query;
         let timestamp = self.readable(moment, |held| covers(held, &part.range))?;
         let rows_max = (rows_max as usize).clamp(1, PAGE_ROWS_MAX);
         let next_key = |from: &Bytes| {
@@ -68,12 +92,24 @@ impl Tablet {
             let stored = if only_intents {
                 [None; 2]
             } else {
-                [self.versions.next_key(from), self.holds.next_key(from, timestamp)]
+                [
+                    self.versions.next_key(from),
+                    self.holds.next_key(from, timestamp),
+                ]
             };
-            stored.into_iter().chain([locked]).flatten().min().filter(|key| part.range.contains(key)).cloned()
+            stored
+                .into_iter()
+                .chain([locked])
+                .flatten()
+                .min()
+                .filter(|key| part.range.contains(key))
+                .cloned()
         };
-        let mut page =
-            Page { closed: self.clock.last(), rows: Vec::new(), resume: next_key(&part.range.start.0) };
+        let mut page = Page {
+            closed: self.clock.last(),
+            rows: Vec::new(),
+            resume: next_key(&part.range.start.0),
+        };
         let (mut visited, mut bytes) = (0, 0);
         while visited < VISITED_KEYS_MAX
             && bytes < PAGE_BYTES_MAX

@@ -3,15 +3,18 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use consensus_api::{ApplyContext, Index, LogTime, NodeId, Payload, Queryable, Snapshot, StateMachine};
+use consensus_api::{
+    ApplyContext, Index, LogTime, NodeId, Payload, Queryable, Snapshot, StateMachine,
+};
 use quorate_partitions::{Impediment, KeyRange, Partition};
 use testkit::Random;
 
 use super::Tablet;
 use crate::name::{Attempt, TransactionName};
 use crate::protocol::{
-    Access, Answer, Command, Conditions, HeldKey, HoldScope, Keys, Leftovers, Limits, LoadAction, Query,
-    QueueAction, Refusal, Reply, Resolution, Row, Step, TRANSACTION_BYTES_MAX, TicketUse, Verdict, Write,
+    Access, Answer, Command, Conditions, HeldKey, HoldScope, Keys, Leftovers, Limits, LoadAction,
+    Query, QueueAction, Refusal, Reply, Resolution, Row, Step, TRANSACTION_BYTES_MAX, TicketUse,
+    Verdict, Write,
 };
 use crate::range::RangePart;
 use crate::time::HybridTime;
@@ -45,15 +48,27 @@ fn bytes(text: &str) -> Bytes {
 }
 
 fn put(key: &str, value: &str) -> Access {
-    Access { key: bytes(key), read: None, write: Some(Write(Some(bytes(value)))) }
+    Access {
+        key: bytes(key),
+        read: None,
+        write: Some(Write(Some(bytes(value)))),
+    }
 }
 
 fn delete(key: &str) -> Access {
-    Access { key: bytes(key), read: None, write: Some(Write(None)) }
+    Access {
+        key: bytes(key),
+        read: None,
+        write: Some(Write(None)),
+    }
 }
 
 fn read(key: &str, time: HybridTime) -> Access {
-    Access { key: bytes(key), read: Some(time), write: None }
+    Access {
+        key: bytes(key),
+        read: Some(time),
+        write: None,
+    }
 }
 
 fn committed(reply: Reply) -> HybridTime {
@@ -64,25 +79,48 @@ fn committed(reply: Reply) -> HybridTime {
 }
 
 fn locked_by(key: &str, holder: &Attempt) -> Reply {
-    Reply::Conflict(Some(HeldKey { key: bytes(key), holder: holder.clone() }))
+    Reply::Conflict(Some(HeldKey {
+        key: bytes(key),
+        holder: holder.clone(),
+    }))
 }
 
 impl Log {
     fn new() -> Self {
-        Self { tablet: Tablet::default(), now: NOON, limits: LIMITS, names: 0 }
+        Self {
+            tablet: Tablet::default(),
+            now: NOON,
+            limits: LIMITS,
+            names: 0,
+        }
     }
 
     fn attempt(&mut self, primary: &str) -> Attempt {
         self.names += 1;
         Attempt {
-            name: TransactionName { created_at: at(self.now), nonce: self.names, primary: bytes(primary) },
+            name: TransactionName {
+                created_at: at(self.now),
+                nonce: self.names,
+                primary: bytes(primary),
+            },
             number: 1,
         }
     }
 
     fn apply(&mut self, resolutions: Vec<Resolution>, step: Step) -> Reply {
-        let context = ApplyContext { index: Index(1), offset: 0, time: LogTime(self.now) };
-        self.tablet.apply(context, Command { limits: self.limits, resolutions, step })
+        let context = ApplyContext {
+            index: Index(1),
+            offset: 0,
+            time: LogTime(self.now),
+        };
+        self.tablet.apply(
+            context,
+            Command {
+                limits: self.limits,
+                resolutions,
+                step,
+            },
+        )
     }
 
     fn step(&mut self, step: Step) -> Reply {
@@ -104,8 +142,17 @@ impl Log {
 
     fn commit(&mut self, attempt: &Attempt, accesses: &[Access], prepared: &[&str]) -> Reply {
         let (attempt, accesses) = (attempt.clone(), accesses.to_vec());
-        let (prepared, encoded_result) = (prepared.iter().map(|key| bytes(key)).collect(), bytes("done"));
-        self.step(Step::Commit { attempt, after: at(self.now), accesses, prepared, encoded_result })
+        let (prepared, encoded_result) = (
+            prepared.iter().map(|key| bytes(key)).collect(),
+            bytes("done"),
+        );
+        self.step(Step::Commit {
+            attempt,
+            after: at(self.now),
+            accesses,
+            prepared,
+            encoded_result,
+        })
     }
 
     fn write(&mut self, accesses: &[Access]) -> HybridTime {
@@ -114,12 +161,19 @@ impl Log {
     }
 
     fn finish(&mut self, attempt: &Attempt, committed: Option<HybridTime>) {
-        let finish = Resolution::Finish { attempt: attempt.clone(), keys: Keys::new(), committed };
+        let finish = Resolution::Finish {
+            attempt: attempt.clone(),
+            keys: Keys::new(),
+            committed,
+        };
         self.apply(vec![finish], Step::Collect(Bytes::new()));
     }
 
     fn row(&self, key: &str, timestamp: Option<HybridTime>) -> Result<Row, Answer> {
-        match self.tablet.query(Query::Read { keys: vec![bytes(key)], moment: timestamp }) {
+        match self.tablet.query(Query::Read {
+            keys: vec![bytes(key)],
+            moment: timestamp,
+        }) {
             Answer::Rows { mut rows, .. } => Ok(rows.remove(0)),
             other => Err(other),
         }
@@ -136,10 +190,17 @@ fn read_at_timestamp_returns_version_of_own_key() {
     let first = log.write(&[put("a", "1")]);
     let second = log.write(&[put("a", "2"), put("b", "2")]);
     let third = log.write(&[delete("a")]);
-    let values =
-        |key| [HybridTime::ZERO, first, second, third].map(|timestamp| log.value(key, Some(timestamp)));
-    assert_eq!(values("a"), [None, Some(bytes("1")), Some(bytes("2")), None]);
-    assert_eq!(values("b"), [None, None, Some(bytes("2")), Some(bytes("2"))]);
+    let values = |key| {
+        [HybridTime::ZERO, first, second, third].map(|timestamp| log.value(key, Some(timestamp)))
+    };
+    assert_eq!(
+        values("a"),
+        [None, Some(bytes("1")), Some(bytes("2")), None]
+    );
+    assert_eq!(
+        values("b"),
+        [None, None, Some(bytes("2")), Some(bytes("2"))]
+    );
     assert_eq!(values("ab"), [None, None, None, None]);
 }
 
@@ -152,16 +213,28 @@ pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
         let mut states: Vec<(HybridTime, BTreeMap<&str, Bytes>)> = vec![Default::default()];
         for step in 0..60 {
             log.now += random.below(100);
-            let (key, value, mut state) =
-                (*random.pick(&KEYS).unwrap(), step.to_string(), states[step].1.clone());
-            let access = if random.one_in(3) { delete(key) } else { put(key, &value) };
+            let (key, value, mut state) = (
+                *random.pick(&KEYS).unwrap(),
+                step.to_string(),
+                states[step].1.clone(),
+            );
+            let access = if random.one_in(3) {
+                delete(key)
+            } else {
+                put(key, &value)
+            };
             state.remove(key);
             state.extend(access.write.clone().unwrap().0.map(|value| (key, value)));
             states.push((log.write(&[access]), state));
         }
-        let upper = Log { tablet: log.tablet.split_off(b"a\0"), ..log.clone() };
+        let upper = Log {
+            tablet: log.tablet.split_off(b"a\0"),
+            ..log.clone()
+        };
         let (mut halves, mut refused) = ([log, upper], 0);
-        for ((timestamp, state), key) in states.iter().flat_map(|state| KEYS.map(|key| (state, key))) {
+        for ((timestamp, state), key) in
+            states.iter().flat_map(|state| KEYS.map(|key| (state, key)))
+        {
             match halves[usize::from(key >= "a\0")].row(key, Some(*timestamp)) {
                 Ok(row) => assert_eq!(row.version.value.as_ref(), state.get(key), "seed {seed}"),
                 Err(Answer::Collected(oldest)) if *timestamp < oldest => refused += 1,
@@ -169,14 +242,20 @@ pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
             }
         }
         assert!((1..KEYS.len() * 60).contains(&refused), "seed {seed}");
-        halves.iter_mut().for_each(|half| half.advance_time(LIMITS.outcome_ms + 1));
+        halves
+            .iter_mut()
+            .for_each(|half| half.advance_time(LIMITS.outcome_ms + 1));
         let version_count: usize = halves.iter().map(|half| half.tablet.versions.count()).sum();
         assert_eq!(
             version_count,
             states[60].1.len(),
             "seed {seed}: one version for each value, none for a deletion"
         );
-        assert!(halves.iter().all(|half| half.tablet.leftovers(None) == Leftovers::default()));
+        assert!(
+            halves
+                .iter()
+                .all(|half| half.tablet.leftovers(None) == Leftovers::default())
+        );
     }
 }
 
@@ -184,10 +263,26 @@ pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
 fn close_timestamp_allows_reads_and_forbids_writes() {
     let (mut log, timestamp) = (Log::new(), at(NOON + 5_000));
     assert_eq!(log.row("a", Some(timestamp)), Err(Answer::Open));
-    assert_eq!(log.step(Step::Close { key: bytes("a"), moment: timestamp }), Reply::Done);
-    let mut upper = Log { tablet: log.tablet.split_off(b"m"), now: NOON - 100, ..log.clone() };
+    assert_eq!(
+        log.step(Step::Close {
+            key: bytes("a"),
+            moment: timestamp
+        }),
+        Reply::Done
+    );
+    let mut upper = Log {
+        tablet: log.tablet.split_off(b"m"),
+        now: NOON - 100,
+        ..log.clone()
+    };
     assert!(log.write(&[put("a", "1")]) > timestamp && upper.write(&[put("z", "1")]) > timestamp);
-    assert_eq!((log.value("a", Some(timestamp)), upper.value("z", Some(timestamp))), (None, None));
+    assert_eq!(
+        (
+            log.value("a", Some(timestamp)),
+            upper.value("z", Some(timestamp))
+        ),
+        (None, None)
+    );
 }
 
 #[test]
@@ -195,24 +290,48 @@ pub(crate) fn lock_is_shared_by_readers_and_exclusive_for_writer() {
     let mut log = Log::new();
     let version = log.write(&[put("a", "1")]);
     let [one, two, writer] = ["x", "y", "z"].map(|primary| log.attempt(primary));
-    assert_eq!(log.prepare(&one, &[read("a", HybridTime::ZERO)]), Reply::Conflict(None));
-    assert!(matches!(log.prepare(&one, &[read("a", version)]), Reply::Prepared(_)));
-    assert!(matches!(log.prepare(&two, &[read("a", version)]), Reply::Prepared(_)));
-    assert_eq!(log.prepare(&writer, &[put("b", "2"), put("a", "2")]), locked_by("a", &one));
-    assert_eq!(log.row("b", None).unwrap().intent, None, "a prepare locks all its keys or none");
+    assert_eq!(
+        log.prepare(&one, &[read("a", HybridTime::ZERO)]),
+        Reply::Conflict(None)
+    );
+    assert!(matches!(
+        log.prepare(&one, &[read("a", version)]),
+        Reply::Prepared(_)
+    ));
+    assert!(matches!(
+        log.prepare(&two, &[read("a", version)]),
+        Reply::Prepared(_)
+    ));
+    assert_eq!(
+        log.prepare(&writer, &[put("b", "2"), put("a", "2")]),
+        locked_by("a", &one)
+    );
+    assert_eq!(
+        log.row("b", None).unwrap().intent,
+        None,
+        "a prepare locks all its keys or none"
+    );
     log.finish(&one, None);
     assert_eq!(log.prepare(&writer, &[put("a", "2")]), locked_by("a", &two));
     log.finish(&two, Some(at(NOON + 900)));
-    let Reply::Prepared(time) = log.prepare(&writer, &[put("a", "2")]) else { panic!() };
+    let Reply::Prepared(time) = log.prepare(&writer, &[put("a", "2")]) else {
+        panic!()
+    };
     assert!(time > at(NOON + 900), "the writer comes after the reader");
     let reader = log.attempt("x");
-    assert_eq!(log.prepare(&reader, &[read("a", version)]), locked_by("a", &writer));
+    assert_eq!(
+        log.prepare(&reader, &[read("a", version)]),
+        locked_by("a", &writer)
+    );
     assert_eq!(
         log.row("a", Some(version)).unwrap().intent,
         None,
         "the writer cannot commit at or before this timestamp"
     );
-    assert_eq!(log.row("a", Some(time)).unwrap().intent, Some((writer, Write(Some(bytes("2"))))));
+    assert_eq!(
+        log.row("a", Some(time)).unwrap().intent,
+        Some((writer, Write(Some(bytes("2")))))
+    );
 }
 
 #[test]
@@ -222,14 +341,32 @@ fn first_decision_is_final() {
     let commit = log.commit(&won, &[put("a", "won")], &[]);
     assert_eq!(log.step(Step::Abort(won.clone())), commit);
     assert_eq!(log.step(Step::Withdraw(won.name.clone())), commit);
-    assert_eq!(log.commit(&Attempt { number: 2, ..won }, &[put("a", "again")], &[]), commit);
+    assert_eq!(
+        log.commit(&Attempt { number: 2, ..won }, &[put("a", "again")], &[]),
+        commit
+    );
 
-    assert_eq!(log.step(Step::Abort(lost.clone())), Reply::Decided(Verdict::Aborted));
-    assert_eq!(log.commit(&lost, &[put("a", "lost")], &[]), Reply::Decided(Verdict::Aborted));
-    assert_eq!(log.commit(&refused, &[read("a", HybridTime::ZERO)], &[]), Reply::Conflict(None));
-    assert_eq!(log.commit(&refused, &[], &[]), Reply::Decided(Verdict::Aborted));
+    assert_eq!(
+        log.step(Step::Abort(lost.clone())),
+        Reply::Decided(Verdict::Aborted)
+    );
+    assert_eq!(
+        log.commit(&lost, &[put("a", "lost")], &[]),
+        Reply::Decided(Verdict::Aborted)
+    );
+    assert_eq!(
+        log.commit(&refused, &[read("a", HybridTime::ZERO)], &[]),
+        Reply::Conflict(None)
+    );
+    assert_eq!(
+        log.commit(&refused, &[], &[]),
+        Reply::Decided(Verdict::Aborted)
+    );
     log.step(Step::Withdraw(withdrawn.name.clone()));
-    assert_eq!(log.commit(&withdrawn, &[put("a", "late")], &[]), Reply::Decided(Verdict::Withdrawn));
+    assert_eq!(
+        log.commit(&withdrawn, &[put("a", "late")], &[]),
+        Reply::Decided(Verdict::Withdrawn)
+    );
     assert_eq!(log.value("a", None), Some(bytes("won")));
     committed(log.commit(&Attempt { number: 2, ..lost }, &[], &[]));
 }
@@ -240,9 +377,15 @@ fn prepare_after_abort_locks_nothing() {
     let mut log = Log::new();
     let attempt = log.attempt("elsewhere");
     log.finish(&attempt, None);
-    let mut upper = Log { tablet: log.tablet.split_off(b"m"), ..log.clone() };
+    let mut upper = Log {
+        tablet: log.tablet.split_off(b"m"),
+        ..log.clone()
+    };
     for (half, key) in [(&mut log, "a"), (&mut upper, "z")] {
-        assert_eq!(half.prepare(&attempt, &[put(key, "1")]), Reply::Decided(Verdict::Aborted));
+        assert_eq!(
+            half.prepare(&attempt, &[put(key, "1")]),
+            Reply::Decided(Verdict::Aborted)
+        );
         half.advance_time(LIMITS.outcome_ms + 1);
         assert!(matches!(
             half.prepare(&attempt, &[put(key, "1")]),
@@ -257,13 +400,18 @@ fn duplicate_prepare_and_finish_write_once() {
     let mut log = Log::new();
     let attempt = log.attempt("elsewhere");
     log.prepare(&attempt, &[put("a", "1")]);
-    let Reply::Prepared(time) = log.prepare(&attempt, &[put("a", "1")]) else { panic!() };
+    let Reply::Prepared(time) = log.prepare(&attempt, &[put("a", "1")]) else {
+        panic!()
+    };
     log.finish(&attempt, Some(time));
     log.write(&[delete("a")]);
     log.advance_time(LIMITS.history_ms);
     log.prepare(&attempt, &[put("a", "1")]);
     log.finish(&attempt, Some(time));
-    assert_eq!((log.value("a", None), log.tablet.versions.count()), (None, 0));
+    assert_eq!(
+        (log.value("a", None), log.tablet.versions.count()),
+        (None, 0)
+    );
 }
 
 #[test]
@@ -274,13 +422,22 @@ fn unsettled_commit_never_expires() {
     log.tablet = log.tablet.split_off(b"m");
     log.advance_time(YEAR_MS);
     assert_eq!(log.step(Step::Abort(attempt.clone())), commit);
-    assert_eq!(log.tablet.leftovers(None).unsettled[0].keys[..], [bytes("far")]);
     assert_eq!(
-        log.apply(vec![Resolution::Settle(attempt.name.clone())], Step::Abort(attempt.clone())),
+        log.tablet.leftovers(None).unsettled[0].keys[..],
+        [bytes("far")]
+    );
+    assert_eq!(
+        log.apply(
+            vec![Resolution::Settle(attempt.name.clone())],
+            Step::Abort(attempt.clone())
+        ),
         commit
     );
     log.advance_time(LIMITS.outcome_ms);
-    assert!(matches!(log.commit(&attempt, &[], &[]), Reply::Decided(Verdict::Forgotten { .. })));
+    assert!(matches!(
+        log.commit(&attempt, &[], &[]),
+        Reply::Decided(Verdict::Forgotten { .. })
+    ));
     assert_eq!(log.tablet.leftovers(None), Leftovers::default());
 }
 
@@ -314,23 +471,49 @@ fn large_records_after_small_records_stay_within_limits() {
         log.now += 1;
         let (attempt, after, accesses) = (log.attempt("a"), at(log.now), vec![put("a", &large)]);
         let (prepared, encoded_result) = (Keys::new(), bytes(&large));
-        committed(log.step(Step::Commit { attempt, after, accesses, prepared, encoded_result }));
+        committed(log.step(Step::Commit {
+            attempt,
+            after,
+            accesses,
+            prepared,
+            encoded_result,
+        }));
     }
     let snapshot_bytes = log.tablet.into_bytes().unwrap().len();
-    assert!(snapshot_bytes < 2 * limit as usize + 2 * TRANSACTION_BYTES_MAX, "{snapshot_bytes}");
+    assert!(
+        snapshot_bytes < 2 * limit as usize + 2 * TRANSACTION_BYTES_MAX,
+        "{snapshot_bytes}"
+    );
 }
 
 #[test]
 fn split_moves_locks_with_their_keys() {
     let mut log = Log::new();
     let attempt = log.attempt("elsewhere");
-    let Reply::Prepared(time) = log.prepare(&attempt, &[put("a", "1"), put("m", "2")]) else { panic!() };
-    let mut upper = Log { tablet: log.tablet.split_off(b"m"), ..log.clone() };
+    let Reply::Prepared(time) = log.prepare(&attempt, &[put("a", "1"), put("m", "2")]) else {
+        panic!()
+    };
+    let mut upper = Log {
+        tablet: log.tablet.split_off(b"m"),
+        ..log.clone()
+    };
     log.finish(&attempt, Some(time));
-    assert_eq!(upper.tablet.leftovers(None).locks, [HeldKey { key: bytes("m"), holder: attempt.clone() }]);
+    assert_eq!(
+        upper.tablet.leftovers(None).locks,
+        [HeldKey {
+            key: bytes("m"),
+            holder: attempt.clone()
+        }]
+    );
     upper.finish(&attempt, Some(time));
-    assert_eq!([log.value("a", None), log.value("m", None)], [Some(bytes("1")), None]);
-    assert_eq!([upper.value("a", None), upper.value("m", None)], [None, Some(bytes("2"))]);
+    assert_eq!(
+        [log.value("a", None), log.value("m", None)],
+        [Some(bytes("1")), None]
+    );
+    assert_eq!(
+        [upper.value("a", None), upper.value("m", None)],
+        [None, Some(bytes("2"))]
+    );
 }
 
 #[test]
@@ -338,17 +521,31 @@ fn command_from_next_year_changes_nothing() {
     let mut log = Log::new();
     log.write(&[put("a", "1")]);
     let (before, timestamp) = (log.tablet.clone(), at(NOON + YEAR_MS));
-    let attempt =
-        Attempt { name: TransactionName { created_at: timestamp, nonce: 0, primary: bytes("a") }, number: 1 };
+    let attempt = Attempt {
+        name: TransactionName {
+            created_at: timestamp,
+            nonce: 0,
+            primary: bytes("a"),
+        },
+        number: 1,
+    };
     let replies = [
         log.prepare(&attempt, &[put("a", "2")]),
         log.commit(&attempt, &[put("a", "2")], &[]),
         log.step(Step::Abort(attempt.clone())),
         log.step(Step::Withdraw(attempt.name.clone())),
-        log.step(Step::Close { key: bytes("a"), moment: timestamp }),
+        log.step(Step::Close {
+            key: bytes("a"),
+            moment: timestamp,
+        }),
     ];
     log.finish(&attempt, None);
-    assert!(replies.iter().all(|reply| matches!(reply, Reply::ClockAhead(_))), "{replies:?}");
+    assert!(
+        replies
+            .iter()
+            .all(|reply| matches!(reply, Reply::ClockAhead(_))),
+        "{replies:?}"
+    );
     assert_eq!(log.tablet, before);
 }
 
@@ -359,7 +556,10 @@ fn new_name_after_log_time_jump_is_accepted() {
     log.commit(&old, &[put("a", "1")], &[]);
     log.advance_time(YEAR_MS);
     log.now = NOON + 1;
-    assert!(matches!(log.commit(&old, &[put("a", "1")], &[]), Reply::Decided(Verdict::Forgotten { .. })));
+    assert!(matches!(
+        log.commit(&old, &[put("a", "1")], &[]),
+        Reply::Decided(Verdict::Forgotten { .. })
+    ));
     assert_eq!(log.write(&[put("a", "2")]).wall(), LogTime(NOON + 1));
 }
 
@@ -367,17 +567,27 @@ fn new_name_after_log_time_jump_is_accepted() {
 fn may_block_is_true_for_many_keys_but_not_for_default_history() {
     let mut log = Log::new();
     let large = [put("hot", &"v".repeat(256 << 10))];
-    for (limits, may_block) in [(LIMITS, true), (crate::TableConfig::default().limits(), false)] {
+    for (limits, may_block) in [
+        (LIMITS, true),
+        (crate::TableConfig::default().limits(), false),
+    ] {
         log.limits = limits;
         (0..400).for_each(|_| _ = log.write(&large));
         assert_eq!(log.tablet.may_block(), may_block);
     }
-    log.write(&(0..super::INLINE_KEYS_MAX).map(|key| put(&key.to_string(), "")).collect::<Vec<_>>());
+    log.write(
+        &(0..super::INLINE_KEYS_MAX)
+            .map(|key| put(&key.to_string(), ""))
+            .collect::<Vec<_>>(),
+    );
     assert!(log.tablet.may_block());
 }
 
 fn scanned(start: &str, end: &str) -> Conditions {
-    Conditions { ranges: vec![RangePart::of_range(KeyRange::new(start, end))], ..Conditions::default() }
+    Conditions {
+        ranges: vec![RangePart::of_range(KeyRange::new(start, end))],
+        ..Conditions::default()
+    }
 }
 
 #[test]
@@ -391,13 +601,22 @@ pub(crate) fn range_lock_rejects_inserts_in_both_halves_of_a_split() {
         conditions: scanned("c", "t").into(),
     };
     assert!(matches!(log.step(step), Reply::Prepared(_)));
-    let mut upper = Log { tablet: log.tablet.split_off(b"m"), ..log.clone() };
+    let mut upper = Log {
+        tablet: log.tablet.split_off(b"m"),
+        ..log.clone()
+    };
     for (half, first, outside) in [(&mut log, "c", "b"), (&mut upper, "m", "t")] {
         assert_eq!(
             half.tablet.leftovers(None).locks,
-            [HeldKey { key: bytes(first), holder: scanner.clone() }]
+            [HeldKey {
+                key: bytes(first),
+                holder: scanner.clone()
+            }]
         );
-        assert_eq!(half.prepare(&writer, &[put(first, "1")]), locked_by(first, &scanner));
+        assert_eq!(
+            half.prepare(&writer, &[put(first, "1")]),
+            locked_by(first, &scanner)
+        );
         half.write(&[put(outside, "1")]);
         half.finish(&scanner, Some(at(NOON + 900)));
         assert!(half.write(&[put(first, "1")]) > at(NOON + 900));
@@ -411,7 +630,12 @@ pub(crate) fn prepared_insert_rejects_scan_of_its_range() {
     log.prepare(&writer, &[put("m", "1")]);
     let mut scan = |end| {
         let (attempt, conditions) = (scanner.clone(), scanned("c", end).into());
-        log.step(Step::PrepareIf { attempt, after: at(NOON), accesses: Vec::new(), conditions })
+        log.step(Step::PrepareIf {
+            attempt,
+            after: at(NOON),
+            accesses: Vec::new(),
+            conditions,
+        })
     };
     assert_eq!(scan("t"), locked_by("m", &writer));
     assert!(matches!(scan("m"), Reply::Prepared(_)));
@@ -424,11 +648,18 @@ fn queue_admits_only_first_ticket_and_still_validates_it() {
         log.step(Step::Queue {
             key: bytes("a"),
             ticket,
-            action: QueueAction::Join { is_writer: true, replaces: None },
+            action: QueueAction::Join {
+                is_writer: true,
+                replaces: None,
+            },
         });
     }
     let mut commits = |id, expected: Option<&str>| {
-        let tickets = vec![TicketUse { key: bytes("a"), id, is_last: true }];
+        let tickets = vec![TicketUse {
+            key: bytes("a"),
+            id,
+            is_last: true,
+        }];
         let conditions = Box::new(Conditions {
             ranges: Vec::new(),
             values: vec![(bytes("a"), expected.map(bytes))],
@@ -462,25 +693,43 @@ fn split_key_halves_current_data_whatever_the_history() {
     let mut log = Log::new();
     log.limits.history_ms = YEAR_MS;
     (0..100).for_each(|_| _ = log.write(&[put("00", "value")]));
-    assert_eq!((log.tablet.size_bytes(), log.tablet.split_key()), (Some(167), None));
+    assert_eq!(
+        (log.tablet.size_bytes(), log.tablet.split_key()),
+        (Some(167), None)
+    );
     (1..40).for_each(|key| _ = log.write(&[put(&format!("{key:02}"), "value")]));
     assert_eq!(log.tablet.split_key(), Some("20".into()));
     let upper = log.tablet.split_off(b"20");
-    assert_eq!([log.tablet.size_bytes(), upper.size_bytes()], [Some(20 * 167); 2]);
+    assert_eq!(
+        [log.tablet.size_bytes(), upper.size_bytes()],
+        [Some(20 * 167); 2]
+    );
 }
 
 #[test]
 fn load_actions_of_version_2_keep_encoding_and_check_count() {
     let mut log = Log::new();
-    let mut load = |action| log.step(Step::Load { keys: Keys::from([bytes("a")]), id: 5, action });
+    let mut load = |action| {
+        log.step(Step::Load {
+            keys: Keys::from([bytes("a")]),
+            id: 5,
+            action,
+        })
+    };
     load(LoadAction::BeginAndExpire(at(NOON)));
     load(LoadAction::Write(vec![(bytes("a"), bytes("1"))]));
-    assert_eq!(load(LoadAction::FinishWith(2)), Reply::Refused(Refusal::LoadChanged));
+    assert_eq!(
+        load(LoadAction::FinishWith(2)),
+        Reply::Refused(Refusal::LoadChanged)
+    );
     assert_eq!(load(LoadAction::Count), Reply::Loaded(Some(1)));
     assert_eq!(load(LoadAction::FinishWith(1)), Reply::Done);
     assert_eq!(load(LoadAction::Count), Reply::Loaded(None));
-    let actions =
-        [LoadAction::BeginAndExpire(HybridTime::ZERO), LoadAction::Count, LoadAction::FinishWith(0)];
+    let actions = [
+        LoadAction::BeginAndExpire(HybridTime::ZERO),
+        LoadAction::Count,
+        LoadAction::FinishWith(0),
+    ];
     assert_eq!(
         actions.map(|action| (action.version(), action.into_bytes().unwrap()[0])),
         [(2, 6), (2, 7), (2, 8)]
@@ -489,7 +738,13 @@ fn load_actions_of_version_2_keep_encoding_and_check_count() {
 
 fn scoped_hold(id: u64, moment: HybridTime, range: KeyRange, is_backup: bool) -> Step {
     let keys = Keys::from([range.start.0.clone()]);
-    Step::ScopedHold { keys, id, moment, lease_ms: YEAR_MS, scope: HoldScope { range, is_backup } }
+    Step::ScopedHold {
+        keys,
+        id,
+        moment,
+        lease_ms: YEAR_MS,
+        scope: HoldScope { range, is_backup },
+    }
 }
 
 /// Returns a tablet whose keys `a` and `b` were replaced and collected after the returned timestamp, which `b` is held at.
@@ -497,7 +752,10 @@ fn with_hold_of_b(is_backup: bool) -> (Log, HybridTime) {
     let mut log = Log::new();
     log.write(&[put("a", "1"), put("b", "1")]);
     let held = log.tablet.clock.last();
-    assert_eq!(log.step(scoped_hold(7, held, KeyRange::new("b", "c"), is_backup)), Reply::Done);
+    assert_eq!(
+        log.step(scoped_hold(7, held, KeyRange::new("b", "c"), is_backup)),
+        Reply::Done
+    );
     log.write(&[put("a", "2"), put("b", "2")]);
     log.advance_time(LIMITS.history_ms);
     (log, held)
@@ -508,7 +766,10 @@ fn hold_keeps_and_serves_only_its_range() {
     let (mut log, held) = with_hold_of_b(false);
     let is_readable = |key| {
         matches!(
-            log.tablet.query(Query::Read { keys: vec![bytes(key)], moment: Some(held) }),
+            log.tablet.query(Query::Read {
+                keys: vec![bytes(key)],
+                moment: Some(held)
+            }),
             Answer::Rows { .. }
         )
     };
@@ -516,7 +777,10 @@ fn hold_keeps_and_serves_only_its_range() {
     assert_eq!(log.tablet.status(LogTime(NOON)).held_bytes, 162);
     for id in [7, 8] {
         let wider = log.step(scoped_hold(id, held, KeyRange::all(), false));
-        assert!(matches!(wider, Reply::Refused(Refusal::Collected(_))), "{wider:?}");
+        assert!(
+            matches!(wider, Reply::Refused(Refusal::Collected(_))),
+            "{wider:?}"
+        );
     }
 }
 
@@ -533,13 +797,28 @@ fn eviction_ends_only_holds_of_readers() {
 fn impediments_name_load_alarm_and_exhausted_holds_until_they_expire() {
     let mut log = Log::new();
     (0..18).for_each(|id| _ = log.step(scoped_hold(id, at(NOON), KeyRange::all(), id >= 16)));
-    log.step(Step::Alarm { key: bytes("a"), host: NodeId(3), lease_ms: 9000 });
-    log.step(Step::Load { keys: Keys::from([bytes("a")]), id: 5, action: LoadAction::Begin(at(NOON)) });
+    log.step(Step::Alarm {
+        key: bytes("a"),
+        host: NodeId(3),
+        lease_ms: 9000,
+    });
+    log.step(Step::Load {
+        keys: Keys::from([bytes("a")]),
+        id: 5,
+        action: LoadAction::Begin(at(NOON)),
+    });
     assert_eq!(
         log.tablet.impediments(LogTime(NOON)),
-        [Impediment::Full(NodeId(3)), Impediment::Restoring, Impediment::HoldsExhausted]
+        [
+            Impediment::Full(NodeId(3)),
+            Impediment::Restoring,
+            Impediment::HoldsExhausted
+        ]
     );
-    assert_eq!(log.tablet.impediments(LogTime(NOON + 2 * YEAR_MS)), [Impediment::Restoring]);
+    assert_eq!(
+        log.tablet.impediments(LogTime(NOON + 2 * YEAR_MS)),
+        [Impediment::Restoring]
+    );
 }
 
 /// Returns a tablet with data in every part of the state of version 1, and a command of each kind that version 1 has added.
@@ -547,11 +826,23 @@ fn sample_state_1() -> (Log, Vec<Command>) {
     let mut log = Log::new();
     let [holding, decided] = ["x", "a"].map(|primary| log.attempt(primary));
     let (key, keys, after) = (bytes("q"), Keys::from([bytes("a")]), at(NOON));
-    let load = |action| Step::Load { keys: keys.clone(), id: 5, action };
-    let queue = |action| Step::Queue { key: key.clone(), ticket: 6, action };
+    let load = |action| Step::Load {
+        keys: keys.clone(),
+        id: 5,
+        action,
+    };
+    let queue = |action| Step::Queue {
+        key: key.clone(),
+        ticket: 6,
+        action,
+    };
     let mut conditions = Box::new(scanned("m", "m\0"));
     conditions.values.push((bytes("a"), Some(bytes("1"))));
-    conditions.tickets.push(TicketUse { key: key.clone(), id: 6, is_last: true });
+    conditions.tickets.push(TicketUse {
+        key: key.clone(),
+        id: 6,
+        is_last: true,
+    });
     let steps = [
         load(LoadAction::Check),
         load(LoadAction::Begin(after)),
@@ -559,7 +850,12 @@ fn sample_state_1() -> (Log, Vec<Command>) {
         load(LoadAction::Finish),
         load(LoadAction::CheckAbort),
         load(LoadAction::Abort),
-        Step::Hold { keys: keys.clone(), id: 7, moment: after, lease_ms: 9000 },
+        Step::Hold {
+            keys: keys.clone(),
+            id: 7,
+            moment: after,
+            lease_ms: 9000,
+        },
         Step::PrepareIf {
             attempt: holding,
             after,
@@ -576,29 +872,64 @@ fn sample_state_1() -> (Log, Vec<Command>) {
             prepared_ranges: vec![KeyRange::starting_at("x")],
         },
         queue(QueueAction::Leave),
-        queue(QueueAction::Join { is_writer: true, replaces: Some(4) }),
+        queue(QueueAction::Join {
+            is_writer: true,
+            replaces: Some(4),
+        }),
         queue(QueueAction::Renew { expire_before: 1 }),
-        Step::ExpireTickets { key: key.clone(), before: 1 },
-        Step::Alarm { key: key.clone(), host: NodeId(3), lease_ms: 9000 },
+        Step::ExpireTickets {
+            key: key.clone(),
+            before: 1,
+        },
+        Step::Alarm {
+            key: key.clone(),
+            host: NodeId(3),
+            lease_ms: 9000,
+        },
     ];
     steps.iter().for_each(|step| _ = log.step(step.clone()));
     log.advance_time(LIMITS.history_ms);
-    (log, steps.map(|step| Command { limits: LIMITS, resolutions: Vec::new(), step }).into())
+    (
+        log,
+        steps
+            .map(|step| Command {
+                limits: LIMITS,
+                resolutions: Vec::new(),
+                step,
+            })
+            .into(),
+    )
 }
 
 #[test]
 fn version_1_snapshot_and_commands_match_stored_bytes() {
-    let ((log, commands), mut written, mut restored) = (sample_state_1(), Vec::new(), Tablet::default());
-    assert!(commands.iter().all(|command| Tablet::version_needed(command) == 1));
-    assert!(sample_state().1.iter().all(|command| Tablet::version_needed(command) == 0));
+    let ((log, commands), mut written, mut restored) =
+        (sample_state_1(), Vec::new(), Tablet::default());
+    assert!(
+        commands
+            .iter()
+            .all(|command| Tablet::version_needed(command) == 1)
+    );
+    assert!(
+        sample_state()
+            .1
+            .iter()
+            .all(|command| Tablet::version_needed(command) == 0)
+    );
     log.tablet.snapshot_at(1).write_to(&mut written).unwrap();
     let stored: &[u8] = include_bytes!("data/1b52a1fe/snapshot");
     assert_eq!(written, stored, "a change needs a new machine version");
-    assert_eq!(commands.into_bytes().unwrap(), include_bytes!("data/1b52a1fe/commands")[..]);
+    assert_eq!(
+        commands.into_bytes().unwrap(),
+        include_bytes!("data/1b52a1fe/commands")[..]
+    );
     restored.restore_at(1, &mut &*stored).unwrap();
     assert_eq!(restored, log.tablet);
     let status = restored.status(LogTime(NOON));
-    assert_eq!((status.locks, status.queued, status.held_bytes), (1, 1, 162));
+    assert_eq!(
+        (status.locks, status.queued, status.held_bytes),
+        (1, 1, 162)
+    );
 }
 
 /// Returns a tablet with data in every part of the state of version 0, and a command of each kind.
@@ -610,12 +941,20 @@ fn sample_state() -> (Log, Vec<Command>) {
     log.prepare(&holding, &[put("b", "2"), read("c", HybridTime::ZERO)]);
     let time = committed(log.commit(&decided, &[], &["far"]));
     let resolutions = vec![
-        Resolution::Finish { attempt: holding, keys: [bytes("b")].into(), committed: Some(time) },
+        Resolution::Finish {
+            attempt: holding,
+            keys: [bytes("b")].into(),
+            committed: Some(time),
+        },
         Resolution::Settle(decided.name),
     ];
     let accesses = vec![put("a", "3"), read("b", time)];
     let steps = [
-        Step::Prepare { attempt: next.clone(), after: time, accesses: accesses.clone() },
+        Step::Prepare {
+            attempt: next.clone(),
+            after: time,
+            accesses: accesses.clone(),
+        },
         Step::Commit {
             attempt: next.clone(),
             after: time,
@@ -625,15 +964,28 @@ fn sample_state() -> (Log, Vec<Command>) {
         },
         Step::Abort(next.clone()),
         Step::Withdraw(next.name),
-        Step::Close { key: bytes("a"), moment: time },
+        Step::Close {
+            key: bytes("a"),
+            moment: time,
+        },
         Step::Collect(bytes("a")),
     ];
-    (log, steps.map(|step| Command { limits: LIMITS, resolutions: resolutions.clone(), step }).into())
+    (
+        log,
+        steps
+            .map(|step| Command {
+                limits: LIMITS,
+                resolutions: resolutions.clone(),
+                step,
+            })
+            .into(),
+    )
 }
 
 #[test]
 fn snapshot_round_trips_and_encoding_matches_released_bytes() {
-    let ((log, commands), mut written, mut restored) = (sample_state(), Vec::new(), Tablet::default());
+    let ((log, commands), mut written, mut restored) =
+        (sample_state(), Vec::new(), Tablet::default());
     log.tablet.snapshot_at(0).write_to(&mut written).unwrap();
     restored.restore_at(0, &mut written.as_slice()).unwrap();
     assert_eq!(restored, log.tablet);
@@ -651,19 +1003,33 @@ fn apply_damaged_command_never_panics() {
     let ((mut log, mut commands), mut random, mut applied) = (sample_state(), Random::new(1), 0);
     commands.extend(sample_state_1().1);
     for _ in 0..6000 {
-        let mut damaged = random.pick(&commands).unwrap().clone().into_bytes().unwrap().to_vec();
+        let mut damaged = random
+            .pick(&commands)
+            .unwrap()
+            .clone()
+            .into_bytes()
+            .unwrap()
+            .to_vec();
         for _ in 0..random.between(1, 3) {
             let at = random.below(damaged.len() as u64) as usize;
             damaged[at] = [0, 1, 0x7f, 0xff, random.next() as u8][random.below(5) as usize];
         }
-        if let Ok(Command { limits, resolutions, step }) = Command::decode(damaged.into()) {
+        if let Ok(Command {
+            limits,
+            resolutions,
+            step,
+        }) = Command::decode(damaged.into())
+        {
             log.limits = limits;
             log.apply(resolutions, step);
             applied += 1;
         }
         if random.one_in(50) {
             let _ = log.tablet.split_off(&[random.next() as u8]);
-            log = random.pick(&[sample_state, sample_state_1, || (Log::new(), Vec::new())]).unwrap()().0;
+            log = random
+                .pick(&[sample_state, sample_state_1, || (Log::new(), Vec::new())])
+                .unwrap()()
+            .0;
         }
     }
     assert!(applied > 300, "{applied}");

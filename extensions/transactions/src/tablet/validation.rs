@@ -36,7 +36,10 @@ impl Tablet {
         for access in accesses {
             self.validate_access(phase, attempt, access, conditions)?;
         }
-        let mut has_changed = conditions.values.iter().any(|(key, value)| self.newest_value(key) != *value);
+        let mut has_changed = conditions
+            .values
+            .iter()
+            .any(|(key, value)| self.newest_value(key) != *value);
         has_changed &= !mutated("tablet/values-unchecked");
         if has_changed {
             return Err(Reply::Conflict(None));
@@ -56,8 +59,14 @@ impl Tablet {
     }
 
     fn conflicting_lock(&self, attempt: &Attempt, key: &Bytes, is_write: bool) -> Option<HeldKey> {
-        let on_range = || is_write.then(|| self.range_locks.conflicting_lock(attempt, key)).flatten();
-        self.locks.conflicting_lock(attempt, key, is_write).or_else(on_range)
+        let on_range = || {
+            is_write
+                .then(|| self.range_locks.conflicting_lock(attempt, key))
+                .flatten()
+        };
+        self.locks
+            .conflicting_lock(attempt, key, is_write)
+            .or_else(on_range)
     }
 
     fn validate_access(
@@ -71,7 +80,9 @@ impl Tablet {
             let Some(_) = read else { return Ok(()) };
         }
         let mut is_out_of_turn = (write.is_some() || phase == Phase::Prepare)
-            && self.queues.rejects(key, write.is_some(), &conditions.tickets);
+            && self
+                .queues
+                .rejects(key, write.is_some(), &conditions.tickets);
         is_out_of_turn &= !mutated("tablet/queue-ignored");
         if is_out_of_turn {
             return Err(Reply::Conflict(None));
@@ -81,7 +92,11 @@ impl Tablet {
         }
         let mut has_changed = self.has_changed(key, *read);
         has_changed &= !mutated("tablet/reads-unchecked");
-        if has_changed { Err(Reply::Conflict(None)) } else { Ok(()) }
+        if has_changed {
+            Err(Reply::Conflict(None))
+        } else {
+            Ok(())
+        }
     }
 
     /// Checks for phantoms. A scan records each key that it returns as a read, and those reads are validated separately. So a range is
@@ -93,8 +108,13 @@ impl Tablet {
         accesses: &[Access],
         conditions: &Conditions,
     ) -> Result<(), Reply> {
-        let read = accesses.iter().filter(|access| access.read.is_some()).map(|access| &access.key);
-        let read: BTreeSet<&Bytes> = read.chain(conditions.values.iter().map(|(key, _)| key)).collect();
+        let read = accesses
+            .iter()
+            .filter(|access| access.read.is_some())
+            .map(|access| &access.key);
+        let read: BTreeSet<&Bytes> = read
+            .chain(conditions.values.iter().map(|(key, _)| key))
+            .collect();
         for part in &conditions.ranges {
             let mut writer = self.locks.writer_in(&part.range, attempt);
             if mutated("tablet/prepared-insert-ignored") {
@@ -109,7 +129,10 @@ impl Tablet {
                 return Err(Reply::Conflict(None));
             }
         }
-        let excess_lock = self.range_locks.excess_lock(attempt).filter(|_| phase == Phase::Prepare);
+        let excess_lock = self
+            .range_locks
+            .excess_lock(attempt)
+            .filter(|_| phase == Phase::Prepare);
         excess_lock.map_or(Ok(()), |held_key| Err(Reply::Conflict(Some(held_key))))
     }
 
@@ -123,8 +146,11 @@ impl Tablet {
 
     /// While a host is full, rejects writes that add more bytes than they remove.
     fn check_growth(&self, accesses: &[Access]) -> Result<(), Reply> {
-        let Err(refusal) = self.check_alarms() else { return Ok(()) };
-        let bytes = |key, value: Option<&Bytes>| value.map_or(0, |value| version_bytes(key, Some(value)));
+        let Err(refusal) = self.check_alarms() else {
+            return Ok(());
+        };
+        let bytes =
+            |key, value: Option<&Bytes>| value.map_or(0, |value| version_bytes(key, Some(value)));
         let (mut added, mut removed) = (0, 0);
         for access in accesses {
             if let Some(Write(value)) = &access.write {
@@ -132,20 +158,34 @@ impl Tablet {
                 removed += bytes(&access.key, self.newest_value(&access.key).as_ref());
             }
         }
-        if added > removed { Err(refusal) } else { Ok(()) }
+        if added > removed {
+            Err(refusal)
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn check_alarms(&self) -> Result<(), Reply> {
-        self.alarms.keys().next().map_or(Ok(()), |host| Err(Reply::Refused(Refusal::Full(*host))))
+        self.alarms
+            .keys()
+            .next()
+            .map_or(Ok(()), |host| Err(Reply::Refused(Refusal::Full(*host))))
     }
 
     /// Returns the keys of a failed attempt that would fail it again.
     pub(super) fn contended(&self, probes: Vec<Probe>, attempt: Option<u64>) -> Answer {
         let (mut queued, mut changed) = (Vec::new(), Vec::new());
-        for Probe { key, read, is_write } in probes {
+        for Probe {
+            key,
+            read,
+            is_write,
+        } in probes
+        {
             if self.queues.rejects(&key, is_write, &[]) {
                 queued.push(key);
-            } else if self.has_changed(&key, read) || self.locks.is_locked_against(&key, is_write, attempt) {
+            } else if self.has_changed(&key, read)
+                || self.locks.is_locked_against(&key, is_write, attempt)
+            {
                 changed.push(key);
             }
         }

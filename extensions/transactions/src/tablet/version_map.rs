@@ -30,9 +30,19 @@ pub(super) struct VersionMap {
 impl VersionMap {
     fn new(versions: OrdMap<(Bytes, HybridTime), Write>) -> Self {
         let mut previous = None;
-        let key_count = versions.keys().filter(|&(key, _)| previous.replace(key) != Some(key)).count();
-        let bytes = versions.iter().map(|((key, _), write)| version_bytes(key, write.0.as_ref())).sum();
-        Self { versions, key_count, bytes }
+        let key_count = versions
+            .keys()
+            .filter(|&(key, _)| previous.replace(key) != Some(key))
+            .count();
+        let bytes = versions
+            .iter()
+            .map(|((key, _), write)| version_bytes(key, write.0.as_ref()))
+            .sum();
+        Self {
+            versions,
+            key_count,
+            bytes,
+        }
     }
 
     pub(super) const fn bytes(&self) -> u64 {
@@ -42,7 +52,8 @@ impl VersionMap {
     /// Returns the first key, other than the lowest key, below which the newest versions take at least `bytes`; or else the highest key.
     pub(super) fn key_after(&self, bytes: u64) -> Option<&Bytes> {
         let (mut below, mut found) = (0, None);
-        for (((key, _), write), (next, _)) in self.versions.iter().zip(self.versions.keys().skip(1)) {
+        for (((key, _), write), (next, _)) in self.versions.iter().zip(self.versions.keys().skip(1))
+        {
             if key != next {
                 below += version_bytes(key, write.0.as_ref());
                 found = Some(next);
@@ -56,7 +67,9 @@ impl VersionMap {
 
     /// Returns the lowest key at or above `from`.
     pub(super) fn next_key(&self, from: &Bytes) -> Option<&Bytes> {
-        self.versions.get_next(&(from.clone(), HybridTime::ZERO)).map(|((key, _), _)| key)
+        self.versions
+            .get_next(&(from.clone(), HybridTime::ZERO))
+            .map(|((key, _), _)| key)
     }
 
     pub(super) const fn key_count(&self) -> usize {
@@ -97,13 +110,16 @@ impl VersionMap {
     pub(super) fn collect(&mut self, key: &Bytes, time: HybridTime) -> bool {
         let is_deletion = self.at(key, time) == Some((time, &Write(None)));
         if mutated("versions/deleted-value-returns") {
-            let is_newest = self.at(key, HybridTime::MAX).is_some_and(|(newest, _)| newest == time);
+            let is_newest = self
+                .at(key, HybridTime::MAX)
+                .is_some_and(|(newest, _)| newest == time);
             if is_deletion && is_newest {
                 self.remove(key, time);
                 return false;
             }
         }
-        while let Some(((found, oldest), _)) = self.versions.get_next(&(key.clone(), HybridTime::ZERO))
+        while let Some(((found, oldest), _)) =
+            self.versions.get_next(&(key.clone(), HybridTime::ZERO))
             && found == key
             && *oldest < time
         {
@@ -117,7 +133,9 @@ impl VersionMap {
 
     /// Removes and returns the keys at or above `at`.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
-        let upper = Self::new(ord_map::take_where(&mut self.versions, |(key, _)| **key >= *at));
+        let upper = Self::new(ord_map::take_where(&mut self.versions, |(key, _)| {
+            **key >= *at
+        }));
         self.key_count -= upper.key_count;
         self.bytes -= upper.bytes;
         upper
@@ -152,10 +170,14 @@ mod tests {
         let (mut map, mut model, mut prng) = (VersionMap::default(), ByKeyAndTime::new(), Prng(1));
         for step in 1_000..9_000 {
             let key = Bytes::from(vec![(prng.roll() % 3) as u8]);
-            let [now, earlier, old] =
-                [0, prng.roll() % 20, prng.roll() % 500].map(|ago| HybridTime::at(LogTime(step - ago)));
+            let [now, earlier, old] = [0, prng.roll() % 20, prng.roll() % 500]
+                .map(|ago| HybridTime::at(LogTime(step - ago)));
             // Long stretches of inserts only, so that a key's history spans several tree nodes.
-            match if step % 1000 < 500 { 99 } else { prng.roll() % 100 } {
+            match if step % 1000 < 500 {
+                99
+            } else {
+                prng.roll() % 100
+            } {
                 0 => {
                     assert_eq!(map.clone().into_bytes(), model.clone().into_bytes());
                     let restored = VersionMap::decode(map.clone().into_bytes().unwrap()).unwrap();
@@ -166,7 +188,9 @@ mod tests {
                     assert_eq!(map.split_off(&key).into_bytes(), upper.into_bytes());
                 }
                 2..50 => {
-                    let Some((time, _)) = map.at(&key, earlier) else { continue };
+                    let Some((time, _)) = map.at(&key, earlier) else {
+                        continue;
+                    };
                     let is_deletion = model[&(key.clone(), time)] == Write(None);
                     assert_eq!(map.collect(&key, time), is_deletion);
                     model.retain(|(model_key, at), _| {
@@ -181,12 +205,23 @@ mod tests {
                 }
             }
             for timestamp in [old, earlier, now] {
-                let found =
-                    model.range((key.clone(), HybridTime::ZERO)..=(key.clone(), timestamp)).next_back();
-                assert_eq!(map.at(&key, timestamp), found.map(|((_, time), write)| (*time, write)));
+                let found = model
+                    .range((key.clone(), HybridTime::ZERO)..=(key.clone(), timestamp))
+                    .next_back();
+                assert_eq!(
+                    map.at(&key, timestamp),
+                    found.map(|((_, time), write)| (*time, write))
+                );
             }
             assert_eq!(map.version_count(), model.len());
-            assert_eq!(map.key_count(), model.keys().map(|(key, _)| key).collect::<BTreeSet<_>>().len());
+            assert_eq!(
+                map.key_count(),
+                model
+                    .keys()
+                    .map(|(key, _)| key)
+                    .collect::<BTreeSet<_>>()
+                    .len()
+            );
         }
     }
 }

@@ -40,7 +40,9 @@ impl Versions {
     /// Returns the newest version of `key` at or before `timestamp`.
     pub(super) fn at(&self, key: &Bytes, timestamp: HybridTime) -> Version {
         let found = self.values.at(key, timestamp);
-        found.map(|(time, write)| Version::written(write.clone(), time)).unwrap_or_default()
+        found
+            .map(|(time, write)| Version::written(write.clone(), time))
+            .unwrap_or_default()
     }
 
     /// Adds a version, which must be the key's newest.
@@ -52,7 +54,13 @@ impl Versions {
             Some((_, Write(Some(replaced)))) => {
                 let bytes = version_bytes(&key, Some(replaced));
                 self.history_bytes += bytes;
-                self.replacements.insert((time, key.clone()), Replacement { at_ms: now_ms, bytes });
+                self.replacements.insert(
+                    (time, key.clone()),
+                    Replacement {
+                        at_ms: now_ms,
+                        bytes,
+                    },
+                );
             }
             _ if write.0.is_none() => return,
             // A tombstone is collected together with the value that it replaced, so overwriting it needs no record.
@@ -77,12 +85,17 @@ impl Versions {
             holds.keep(&self.values, key, *time);
             self.values.collect(key, *time);
         }
-        *self = Self { horizon, ..Self::default() };
+        *self = Self {
+            horizon,
+            ..Self::default()
+        };
     }
 
     /// Returns the log time at which the oldest retained version was replaced.
     pub(super) fn history_since_ms(&self) -> Option<u64> {
-        self.replacements.get_min().map(|(_, replacement)| replacement.at_ms)
+        self.replacements
+            .get_min()
+            .map(|(_, replacement)| replacement.at_ms)
     }
 
     /// Removes up to `count` expired versions, and further versions while the byte limit is exceeded.
@@ -95,7 +108,8 @@ impl Versions {
             if self.history_since_ms().is_some_and(is_kept) {
                 return;
             }
-            let Some(((time, key), Replacement { bytes, .. })) = ord_map::pop_first(&mut self.replacements)
+            let Some(((time, key), Replacement { bytes, .. })) =
+                ord_map::pop_first(&mut self.replacements)
             else {
                 return;
             };
@@ -118,9 +132,17 @@ impl Versions {
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
         let values = self.values.split_off(at);
         let replacements = ord_map::take_where(&mut self.replacements, |(_, key)| **key >= *at);
-        let history_bytes = replacements.iter().map(|(_, replacement)| replacement.bytes).sum();
+        let history_bytes = replacements
+            .iter()
+            .map(|(_, replacement)| replacement.bytes)
+            .sum();
         self.history_bytes = self.history_bytes.saturating_sub(history_bytes);
-        Self { values, replacements, history_bytes, horizon: self.horizon }
+        Self {
+            values,
+            replacements,
+            history_bytes,
+            horizon: self.horizon,
+        }
     }
 
     pub(super) fn key_count(&self) -> usize {

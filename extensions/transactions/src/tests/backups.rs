@@ -42,7 +42,10 @@ fn lists_in(backup: &[u8]) -> Lists {
     let mut reader = block_on(Reader::open(backup)).unwrap();
     while let Some((_, record)) = block_on(reader.next()).unwrap() {
         let Record::Rows(page) = record else { continue };
-        entries.extend(page.into_iter().map(|(key, value)| Entry::new(key.0, value)));
+        entries.extend(
+            page.into_iter()
+                .map(|(key, value)| Entry::new(key.0, value)),
+        );
     }
     lists_of_entries(&entries, 0..KEYS)
 }
@@ -56,18 +59,21 @@ async fn take_repeatedly(
 ) {
     while !state.lock().unwrap().is_over {
         let began = Some(process.stamp());
-        let result = take(&app, &process, Duration::from_millis(200)).await.map(|(summary, bytes)| {
-            let response = Response {
-                ended: process.stamp(),
-                read: lists_in(&bytes),
-                timestamp: timestamp_of(&summary).ok(),
-            };
-            state.lock().unwrap().history.0.push(Operation {
-                began,
-                responses: vec![response],
-                ..Operation::default()
-            });
-        });
+        let result =
+            take(&app, &process, Duration::from_millis(200))
+                .await
+                .map(|(summary, bytes)| {
+                    let response = Response {
+                        ended: process.stamp(),
+                        read: lists_in(&bytes),
+                        timestamp: timestamp_of(&summary).ok(),
+                    };
+                    state.lock().unwrap().history.0.push(Operation {
+                        began,
+                        responses: vec![response],
+                        ..Operation::default()
+                    });
+                });
         results.lock().unwrap().push(result);
         process.sleep(Duration::from_secs(1)).await;
     }
@@ -80,7 +86,9 @@ fn simulate(scenario: Scenario, has_faults: bool) -> Result<Results, Violation> 
     for _ in 0..if has_faults { 2 } else { 1 } {
         for host in [1, HOSTS] {
             let (state, results) = (world.shared_state.clone(), results.clone());
-            world.sim.spawn(host, move |app, process| take_repeatedly(app, process, state, results));
+            world.sim.spawn(host, move |app, process| {
+                take_repeatedly(app, process, state, results)
+            });
         }
         if has_faults {
             world.run_with_faults(15);
@@ -96,14 +104,21 @@ fn simulate(scenario: Scenario, has_faults: bool) -> Result<Results, Violation> 
 #[test]
 pub(super) fn backup_slower_than_history_retention_is_consistent() {
     let results = simulate(Scenario::new(Backend::Raft, 1), false).unwrap();
-    assert!(results.len() >= 2 && results.iter().all(Result::is_ok), "{results:?}");
+    assert!(
+        results.len() >= 2 && results.iter().all(Result::is_ok),
+        "{results:?}"
+    );
 }
 
 #[test]
 #[ignore = "computes for long"]
 fn backups_under_random_faults_keep_properties() {
     let run = |seed: u64| {
-        let backend = if seed % 3 == 1 { Backend::MultiPaxos } else { Backend::Raft };
+        let backend = if seed % 3 == 1 {
+            Backend::MultiPaxos
+        } else {
+            Backend::Raft
+        };
         simulate(scenario(backend, seed), true)
             .unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"))
     };
@@ -115,45 +130,98 @@ fn backups_under_random_faults_keep_properties() {
 fn restore(world: &mut World, summary: &Summary, bytes: &[u8]) -> Result<Restored, Error> {
     let (summary, bytes) = (summary.clone(), Cursor::new(bytes.to_vec()));
     world.on(2, async move |app| {
-        app.table.restore_through(&app.partitions.unwrap().admin(), &summary, bytes).await
+        app.table
+            .restore_through(&app.partitions.unwrap().admin(), &summary, bytes)
+            .await
     })
 }
 
 fn append_to_all(world: &mut World, number: u32) {
     let keys: Vec<u8> = (0..KEYS).collect();
-    world.on(1, async move |app| Plan::appending(number, &keys).run(app.table, None).await.unwrap());
+    world.on(1, async move |app| {
+        Plan::appending(number, &keys)
+            .run(app.table, None)
+            .await
+            .unwrap()
+    });
 }
 
 #[test]
 fn restore_interrupted_serves_nothing_and_keeps_data_when_repeated() {
     let mut source = World::new(Scenario::new(Backend::Raft, 1));
     append_to_all(&mut source, 1);
-    source.on(1, async |app| app.partitions.unwrap().split("c").await.unwrap());
-    let backup = source.sim.call(1, async |app, process| take(&app, &process, Duration::ZERO).await);
+    source.on(1, async |app| {
+        app.partitions.unwrap().split("c").await.unwrap()
+    });
+    let backup = source.sim.call(1, async |app, process| {
+        take(&app, &process, Duration::ZERO).await
+    });
     let (summary, bytes) = backup.unwrap().unwrap();
     append_to_all(&mut source, 2);
     assert!(
-        matches!(restore(&mut source, &summary, &bytes), Err(Error::Failed { .. })),
+        matches!(
+            restore(&mut source, &summary, &bytes),
+            Err(Error::Failed { .. })
+        ),
         "the table has data"
     );
     assert_eq!(source.read(1, [0]).unwrap()[&0], [1, 2]);
 
     for is_hashed in [false, true] {
-        let mut target = World::new(Scenario { is_hashed, ..Scenario::new(Backend::Raft, 2) });
+        let mut target = World::new(Scenario {
+            is_hashed,
+            ..Scenario::new(Backend::Raft, 2)
+        });
         let interrupted = restore(&mut target, &summary, &bytes[..bytes.len() - 1]);
-        assert!(matches!(interrupted, Err(Error::Incomplete { .. })), "{interrupted:?}");
-        assert!(matches!(target.read(3, [0]), Err(crate::Error::Unavailable { .. })));
-        let problems =
-            target.on(3, async |app| app.partitions.unwrap().admin().report().await.unwrap().problems());
-        assert!(problems.iter().any(|problem| problem.subject == "restore"), "{problems:?}");
-        assert_eq!(restore(&mut target, &summary, &bytes).unwrap(), Restored::Now);
+        assert!(
+            matches!(interrupted, Err(Error::Incomplete { .. })),
+            "{interrupted:?}"
+        );
+        assert!(matches!(
+            target.read(3, [0]),
+            Err(crate::Error::Unavailable { .. })
+        ));
+        let problems = target.on(3, async |app| {
+            app.partitions
+                .unwrap()
+                .admin()
+                .report()
+                .await
+                .unwrap()
+                .problems()
+        });
+        assert!(
+            problems.iter().any(|problem| problem.subject == "restore"),
+            "{problems:?}"
+        );
+        assert_eq!(
+            restore(&mut target, &summary, &bytes).unwrap(),
+            Restored::Now
+        );
         assert_eq!(target.read(3, 0..KEYS).unwrap(), lists_in(&bytes));
-        assert_eq!(target.on(2, async |app| app.partitions.unwrap().map().partitions().len()), 4);
+        assert_eq!(
+            target.on(2, async |app| app
+                .partitions
+                .unwrap()
+                .map()
+                .partitions()
+                .len()),
+            4
+        );
         let plan = target.on(2, async |app| app.partitions.unwrap().plan().await.unwrap());
         assert_eq!(plan.moves(), [], "the restore has spread the partitions");
         append_to_all(&mut target, 3);
-        assert_eq!(restore(&mut target, &summary, &bytes).unwrap(), Restored::Earlier);
-        assert!(target.read(3, 0..KEYS).unwrap().values().all(|list| *list == [1, 3]));
+        assert_eq!(
+            restore(&mut target, &summary, &bytes).unwrap(),
+            Restored::Earlier
+        );
+        assert!(
+            target
+                .read(3, 0..KEYS)
+                .unwrap()
+                .values()
+                .all(|list| *list == [1, 3])
+        );
     }
 }
 
@@ -164,16 +232,28 @@ pub(super) fn names_of_earlier_clients_commit_nothing_after_restore() {
     source.start_clients(8);
     source.run_with_faults(3);
     source.finish_and_check().unwrap();
-    let backup = source.sim.call(1, async |app, process| take(&app, &process, Duration::ZERO).await);
-    let ((summary, bytes), mut target) =
-        (backup.unwrap().unwrap(), World::new(Scenario::new(Backend::Raft, 5)));
+    let backup = source.sim.call(1, async |app, process| {
+        take(&app, &process, Duration::ZERO).await
+    });
+    let ((summary, bytes), mut target) = (
+        backup.unwrap().unwrap(),
+        World::new(Scenario::new(Backend::Raft, 5)),
+    );
     restore(&mut target, &summary, &bytes).unwrap();
     let names = source.shared_state.lock().unwrap().names.clone();
     assert!(!names.is_empty());
     for (name, plan) in names.into_iter().rev().take(20) {
-        let outcome =
-            target.on(1, move |app| Plan { fails_if_odd: false, ..plan }.run(app.table, Some(name)));
-        assert!(matches!(outcome, Err(Failure::Table(crate::Error::Forgotten { .. }))), "{outcome:?}");
+        let outcome = target.on(1, move |app| {
+            Plan {
+                fails_if_odd: false,
+                ..plan
+            }
+            .run(app.table, Some(name))
+        });
+        assert!(
+            matches!(outcome, Err(Failure::Table(crate::Error::Forgotten { .. }))),
+            "{outcome:?}"
+        );
     }
     assert_eq!(target.read(3, 0..KEYS).unwrap(), lists_in(&bytes));
 }
@@ -193,8 +273,13 @@ fn load_that_another_caller_has_begun_again_does_not_finish() {
         app.table.coordinator().finish_load_with(7, 2).await
     });
     assert!(
-        finished.as_ref().is_err_and(|error| error.to_string().contains("1 of the 2 keys")),
+        finished
+            .as_ref()
+            .is_err_and(|error| error.to_string().contains("1 of the 2 keys")),
         "{finished:?}"
     );
-    assert!(matches!(world.read(2, [8]), Err(crate::Error::Unavailable { .. })));
+    assert!(matches!(
+        world.read(2, [8]),
+        Err(crate::Error::Unavailable { .. })
+    ));
 }

@@ -14,7 +14,10 @@ use crate::{HybridTime, Table};
 async fn overwrite(table: Table, number: u64) -> Option<HybridTime> {
     let mut keys = PARTITION_KEYS.map(key);
     keys.rotate_left(number as usize % PARTITION_KEYS.len());
-    table.transact(async |t| keys.iter().try_for_each(|key| t.put(key, number))).await.ok()?;
+    table
+        .transact(async |t| keys.iter().try_for_each(|key| t.put(key, number)))
+        .await
+        .ok()?;
     Some(table.now())
 }
 
@@ -22,23 +25,36 @@ async fn overwrite(table: Table, number: u64) -> Option<HybridTime> {
 fn overwrite_under_faults(seed: u64) -> usize {
     let scenario = Scenario::new(Backend::Model, seed);
     let (mut world, mut random) = (World::new(scenario), Random::new(seed));
-    (world.command_faults().one_in, world.command_faults().crashes_one_in) = (16, 12);
+    (
+        world.command_faults().one_in,
+        world.command_faults().crashes_one_in,
+    ) = (16, 12);
     let views = Arc::new(Mutex::new(Vec::new()));
     for number in 0..150 {
         let views = views.clone();
-        world.sim.spawn(random.between(1, HOSTS), async move |app, _| {
-            let committed = overwrite(app.table.clone(), number).await?;
-            let past = app.table.read_at(committed, PARTITION_KEYS.map(key)).await;
-            let present = app.table.read(PARTITION_KEYS.map(key)).await;
-            views.lock().unwrap().extend(past.into_iter().chain(present));
-            Some(())
-        });
-        world.sim.run_for(scenario.time_unit() * random.below(1000) as u32 / 1000);
+        world
+            .sim
+            .spawn(random.between(1, HOSTS), async move |app, _| {
+                let committed = overwrite(app.table.clone(), number).await?;
+                let past = app.table.read_at(committed, PARTITION_KEYS.map(key)).await;
+                let present = app.table.read(PARTITION_KEYS.map(key)).await;
+                views
+                    .lock()
+                    .unwrap()
+                    .extend(past.into_iter().chain(present));
+                Some(())
+            });
+        world
+            .sim
+            .run_for(scenario.time_unit() * random.below(1000) as u32 / 1000);
     }
     let views = views.lock().unwrap();
     for view in views.iter() {
         let [first, others @ ..] = PARTITION_KEYS.map(|it| view.get::<u64>(key(it)).unwrap());
-        assert!(first.is_some() && others == [first; 2], "seed {seed}: {first:?}, {others:?}");
+        assert!(
+            first.is_some() && others == [first; 2],
+            "seed {seed}: {first:?}, {others:?}"
+        );
     }
     views.len()
 }

@@ -27,17 +27,32 @@ fn archive(list_key: Key) -> Option<Vec<u8>> {
 
 /// Returns the table keys that store the lists of `keys`, the archive of each list first.
 pub(super) fn stored(keys: &[Key]) -> Vec<Vec<u8>> {
-    keys.iter().flat_map(|list_key| archive(*list_key).into_iter().chain([key(*list_key).to_vec()])).collect()
+    keys.iter()
+        .flat_map(|list_key| {
+            archive(*list_key)
+                .into_iter()
+                .chain([key(*list_key).to_vec()])
+        })
+        .collect()
 }
 
 /// Returns the range of the rows of a list in [`SCANNED`].
 fn rows_of(list_key: Key) -> KeyRange {
-    KeyRange::new([&key(list_key)[..], b"/"].concat(), [&key(list_key)[..], b"0"].concat())
+    KeyRange::new(
+        [&key(list_key)[..], b"/"].concat(),
+        [&key(list_key)[..], b"0"].concat(),
+    )
 }
 
 /// Returns the key of a row that the transaction `number` writes. Consecutive numbers are far apart, so that splits separate them.
 pub(super) fn row_key(list_key: Key, number: u32, suffix: u8) -> Vec<u8> {
-    [&key(list_key)[..], &[b'/', (number % 4) as u8], &number.to_be_bytes(), &[suffix]].concat()
+    [
+        &key(list_key)[..],
+        &[b'/', (number % 4) as u8],
+        &number.to_be_bytes(),
+        &[suffix],
+    ]
+    .concat()
 }
 
 /// Returns the list in `rows`, each of which holds a position and a number.
@@ -57,25 +72,39 @@ pub(super) async fn scan_all(mut scan: Scan) -> Result<Vec<Entry>, Error> {
 
 /// Returns the smallest range that holds the lists of `keys`.
 fn range_of(keys: &[Key]) -> KeyRange {
-    KeyRange::new(key(*keys.iter().min().unwrap()).to_vec(), key(keys.iter().max().unwrap() + 1).to_vec())
+    KeyRange::new(
+        key(*keys.iter().min().unwrap()).to_vec(),
+        key(keys.iter().max().unwrap() + 1).to_vec(),
+    )
 }
 
 /// Returns the lists of `keys` in `entries`. A key that occurs twice has its values twice.
 pub(super) fn lists_of_entries(entries: &[Entry], keys: impl IntoIterator<Item = Key>) -> Lists {
     let list = |list_key: Key| {
         if SCANNED.contains(&list_key) {
-            return list_of_rows(entries.iter().filter(|entry| rows_of(list_key).contains(&entry.key().0)));
+            return list_of_rows(
+                entries
+                    .iter()
+                    .filter(|entry| rows_of(list_key).contains(&entry.key().0)),
+            );
         }
         let named = |name: Vec<u8>| entries.iter().filter(move |entry| entry.key().0 == name);
         let parts = stored(&[list_key]).into_iter().flat_map(named);
-        parts.flat_map(|entry| entry.value::<Vec<u32>>().unwrap()).collect()
+        parts
+            .flat_map(|entry| entry.value::<Vec<u32>>().unwrap())
+            .collect()
     };
-    keys.into_iter().map(|list_key| (list_key, list(list_key))).collect()
+    keys.into_iter()
+        .map(|list_key| (list_key, list(list_key)))
+        .collect()
 }
 
 async fn scan_lists(scan: Scan, keys: &[Key]) -> Result<(Lists, HybridTime), Error> {
     let timestamp = scan.timestamp();
-    Ok((lists_of_entries(&scan_all(scan).await?, keys.iter().copied()), timestamp))
+    Ok((
+        lists_of_entries(&scan_all(scan).await?, keys.iter().copied()),
+        timestamp,
+    ))
 }
 
 /// Reads the lists of `keys` at `timestamp`, or at a current timestamp. Uses a scan if any list has rows.
@@ -84,8 +113,13 @@ pub(super) async fn read_lists(
     keys: &[Key],
     timestamp: Option<HybridTime>,
 ) -> Result<(Lists, HybridTime), Error> {
-    let view = match (keys.iter().any(|list_key| SCANNED.contains(list_key)), timestamp) {
-        (true, Some(timestamp)) => return scan_lists(table.scan_at(timestamp, range_of(keys)), keys).await,
+    let view = match (
+        keys.iter().any(|list_key| SCANNED.contains(list_key)),
+        timestamp,
+    ) {
+        (true, Some(timestamp)) => {
+            return scan_lists(table.scan_at(timestamp, range_of(keys)), keys).await;
+        }
         (true, None) => return scan_lists(table.scan(range_of(keys)).await?, keys).await,
         (false, Some(timestamp)) => table.read_at(timestamp, stored(keys)).await?,
         (false, None) => table.read(stored(keys)).await?,
@@ -130,7 +164,13 @@ impl From<Error> for Failure {
 
 impl Plan {
     pub(super) fn appending(number: u32, appends: &[Key]) -> Self {
-        Self { number, reads: Vec::new(), appends: appends.to_vec(), fails_if_odd: false, deletes: false }
+        Self {
+            number,
+            reads: Vec::new(),
+            appends: appends.to_vec(),
+            fails_if_odd: false,
+            deletes: false,
+        }
     }
 
     /// Scans the rows of a list, and appends to the list if the plan says so. Returns the list before the append.
@@ -140,7 +180,10 @@ impl Plan {
             t.put(row_key(list_key, self.number, 0), (rows.len(), self.number))?;
             if let Some(moved) = rows.first().filter(|_| self.deletes) {
                 t.delete(moved.key())?;
-                t.put(row_key(list_key, self.number, 1), moved.value::<(usize, u32)>()?)?;
+                t.put(
+                    row_key(list_key, self.number, 1),
+                    moved.value::<(usize, u32)>()?,
+                )?;
             }
         }
         Ok(list_of_rows(&rows))
@@ -163,22 +206,32 @@ impl Plan {
             match archive(*list_key).filter(|_| self.deletes) {
                 _ if !self.appends.contains(list_key) => {}
                 Some(archive) => {
-                    t.delete(key(*list_key)).and_then(|()| t.put(archive, [older, newer].concat()))?;
+                    t.delete(key(*list_key))
+                        .and_then(|()| t.put(archive, [older, newer].concat()))?;
                 }
                 None => t.put(key(*list_key), newer)?,
             }
         }
         // A second scan must not hide the inserts that the first scan has missed.
-        for list_key in
-            read.keys().filter(|list_key| SCANNED.contains(list_key) && self.number.is_multiple_of(3))
+        for list_key in read
+            .keys()
+            .filter(|list_key| SCANNED.contains(list_key) && self.number.is_multiple_of(3))
         {
             t.scan(rows_of(*list_key), usize::MAX).await?;
         }
         let is_odd = read.values().map(Vec::len).sum::<usize>() % 2 == 1;
-        if self.fails_if_odd && is_odd { Err(Failure::Refusal(read)) } else { Ok(read) }
+        if self.fails_if_odd && is_odd {
+            Err(Failure::Refusal(read))
+        } else {
+            Ok(read)
+        }
     }
 
-    pub(super) async fn run(self, table: Table, name: Option<TransactionName>) -> Result<Lists, Failure> {
+    pub(super) async fn run(
+        self,
+        table: Table,
+        name: Option<TransactionName>,
+    ) -> Result<Lists, Failure> {
         match name {
             Some(name) => table.transact_as(&name, async |t| self.work(t).await).await,
             None => table.transact(async |t| self.work(t).await).await,
@@ -189,7 +242,12 @@ impl Plan {
 pub(super) fn lists(view: &View, keys: impl IntoIterator<Item = Key>) -> Lists {
     let part = |name| view.get::<Vec<u32>>(name).unwrap().unwrap_or_default();
     keys.into_iter()
-        .map(|list_key| (list_key, stored(&[list_key]).into_iter().flat_map(part).collect()))
+        .map(|list_key| {
+            (
+                list_key,
+                stored(&[list_key]).into_iter().flat_map(part).collect(),
+            )
+        })
         .collect()
 }
 
@@ -219,8 +277,11 @@ impl Client {
             }
             // To the other hosts, a cancelled request looks like a crashed coordinator.
             let gives_up = self.random.one_in(25);
-            let timeout =
-                if gives_up { Duration::from_micros(self.random.below(15_000)) } else { Duration::MAX };
+            let timeout = if gives_up {
+                Duration::from_micros(self.random.below(15_000))
+            } else {
+                Duration::MAX
+            };
             self.process.clone().timeout(timeout, self.act()).await;
         }
     }
@@ -234,14 +295,22 @@ impl Client {
             17 => self.read_held().await,
             _ => {
                 let age = self.random.below(40) as usize;
-                let earlier = self.shared_state().timestamps.iter().rev().nth(age).copied();
-                self.read(earlier.filter(|_| age < 25).or(Some(self.table.now()))).await;
+                let earlier = self
+                    .shared_state()
+                    .timestamps
+                    .iter()
+                    .rev()
+                    .nth(age)
+                    .copied();
+                self.read(earlier.filter(|_| age < 25).or(Some(self.table.now())))
+                    .await;
             }
         }
     }
 
     fn some_keys(&mut self, count_max: u64) -> Vec<Key> {
-        let keys = (0..self.random.between(1, count_max)).map(|_| self.random.below(KEYS.into()) as Key);
+        let keys =
+            (0..self.random.between(1, count_max)).map(|_| self.random.below(KEYS.into()) as Key);
         let mut keys: Vec<Key> = keys.collect::<BTreeSet<_>>().into_iter().collect();
         let first = self.random.below(keys.len() as u64);
         keys.rotate_left(first as usize);
@@ -250,13 +319,23 @@ impl Client {
 
     fn record_start(&self, began: Option<u64>, appends: Vec<Key>) -> u32 {
         let history = &mut self.shared_state().history.0;
-        history.push(Operation { began, appends, ..Operation::default() });
+        history.push(Operation {
+            began,
+            appends,
+            ..Operation::default()
+        });
         history.len() as u32 - 1
     }
 
     fn record_response(&self, number: u32, read: Lists, timestamp: Option<HybridTime>) {
-        let response = Response { ended: self.process.stamp(), read, timestamp };
-        self.shared_state().history.0[number as usize].responses.push(response);
+        let response = Response {
+            ended: self.process.stamp(),
+            read,
+            timestamp,
+        };
+        self.shared_state().history.0[number as usize]
+            .responses
+            .push(response);
     }
 
     fn record_denial(&self, number: u32) {
@@ -271,8 +350,15 @@ impl Client {
     /// Runs several transactions concurrently, which all append to the same key.
     async fn burst(&mut self) {
         let hot = *self.random.pick(&[0, 7]).unwrap();
-        let plans: Vec<_> = (0..self.random.between(2, 6)).map(|_| self.plan(Some(hot))).collect();
-        join_all(plans.into_iter().map(|(plan, name)| self.attempt(plan, name))).await;
+        let plans: Vec<_> = (0..self.random.between(2, 6))
+            .map(|_| self.plan(Some(hot)))
+            .collect();
+        join_all(
+            plans
+                .into_iter()
+                .map(|(plan, name)| self.attempt(plan, name)),
+        )
+        .await;
     }
 
     /// Returns a random transaction, and records its start.
@@ -288,8 +374,13 @@ impl Client {
             fails_if_odd: self.random.one_in(5),
             deletes: self.random.one_in(2),
         };
-        let name = self.random.one_in(2).then(|| self.table.name(key(plan.appends[0])));
-        self.shared_state().names.extend(name.clone().map(|name| (name, plan.clone())));
+        let name = self
+            .random
+            .one_in(2)
+            .then(|| self.table.name(key(plan.appends[0])));
+        self.shared_state()
+            .names
+            .extend(name.clone().map(|name| (name, plan.clone())));
         (plan, name)
     }
 
@@ -316,7 +407,9 @@ impl Client {
     /// Retries or looks up a recent transaction, which may be acknowledged, lost, or still running on another host.
     async fn retry_or_look_up(&mut self) {
         let age = self.random.below(3) as usize;
-        let Some((name, plan)) = self.shared_state().names.iter().rev().nth(age).cloned() else { return };
+        let Some((name, plan)) = self.shared_state().names.iter().rev().nth(age).cloned() else {
+            return;
+        };
         if !self.random.one_in(3) {
             return self.attempt(plan, Some(name)).await;
         }
@@ -328,8 +421,15 @@ impl Client {
     }
 
     async fn read(&mut self, timestamp: Option<HybridTime>) {
-        let keys = if self.random.one_in(2) { self.some_keys(3) } else { (0..KEYS).collect() };
-        let number = self.record_start(timestamp.is_none().then(|| self.process.stamp()), Vec::new());
+        let keys = if self.random.one_in(2) {
+            self.some_keys(3)
+        } else {
+            (0..KEYS).collect()
+        };
+        let number = self.record_start(
+            timestamp.is_none().then(|| self.process.stamp()),
+            Vec::new(),
+        );
         if let Ok((lists, timestamp)) = read_lists(&self.table, &keys, timestamp).await {
             self.record_response(number, lists, Some(timestamp));
             self.shared_state().timestamps.push(timestamp);
@@ -338,9 +438,16 @@ impl Client {
 
     /// Holds a timestamp, and scans at that timestamp when the history may have been collected.
     async fn read_held(&mut self) {
-        let (keys, number) = (self.some_keys(3), self.record_start(Some(self.process.stamp()), Vec::new()));
-        let Ok(hold) = self.table.hold(range_of(&keys)).await else { return };
-        self.process.sleep(self.pause_max * self.random.below(6) as u32).await;
+        let (keys, number) = (
+            self.some_keys(3),
+            self.record_start(Some(self.process.stamp()), Vec::new()),
+        );
+        let Ok(hold) = self.table.hold(range_of(&keys)).await else {
+            return;
+        };
+        self.process
+            .sleep(self.pause_max * self.random.below(6) as u32)
+            .await;
         if let Ok((lists, timestamp)) = scan_lists(hold.scan(), &keys).await {
             self.record_response(number, lists, Some(timestamp));
         }

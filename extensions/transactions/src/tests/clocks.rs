@@ -20,11 +20,16 @@ fn ahead_ms(world: &World, host: u64) -> i64 {
 }
 
 fn timestamp_in(world: &World, time: Duration) -> HybridTime {
-    HybridTime::at(LogTime(WALL_START.0 + (world.sim.now() + time).as_millis() as u64))
+    HybridTime::at(LogTime(
+        WALL_START.0 + (world.sim.now() + time).as_millis() as u64,
+    ))
 }
 
 fn with_clock_bound_wait(backend: Backend) -> World {
-    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(backend, 1) });
+    let mut world = World::new(Scenario {
+        is_bounded: true,
+        ..Scenario::new(backend, 1)
+    });
     world.sim.run_for(3 * SECOND);
     world
 }
@@ -34,10 +39,20 @@ fn all_hosts_work(world: &mut World, keys: &'static [u8]) {
     for host in 1..=HOSTS {
         let view = world.on(host, async move |app| {
             let name = app.table.name(key(keys[0]));
-            Plan::appending(host as u32, keys).run(app.table.clone(), Some(name)).await.unwrap();
-            app.table.read_at(app.table.now(), keys.iter().copied().map(key)).await.unwrap()
+            Plan::appending(host as u32, keys)
+                .run(app.table.clone(), Some(name))
+                .await
+                .unwrap();
+            app.table
+                .read_at(app.table.now(), keys.iter().copied().map(key))
+                .await
+                .unwrap()
         });
-        assert!(lists(&view, keys.iter().copied()).values().all(|list| list.last() == Some(&(host as u32))));
+        assert!(
+            lists(&view, keys.iter().copied())
+                .values()
+                .all(|list| list.last() == Some(&(host as u32)))
+        );
     }
 }
 
@@ -75,9 +90,10 @@ pub(super) fn lagging_log_time_accepts_time_of_other_partition() {
 
 #[test]
 pub(super) fn all_clocks_stepped_by_a_week_transactions_continue() {
-    for (mut world, bound) in
-        [(world(Backend::Raft), None), (with_clock_bound_wait(Backend::MultiPaxos), Some(BOUND))]
-    {
+    for (mut world, bound) in [
+        (world(Backend::Raft), None),
+        (with_clock_bound_wait(Backend::MultiPaxos), Some(BOUND)),
+    ] {
         append(&mut world, 1, 9, &PARTITION_KEYS[..1]).unwrap();
         (1..=HOSTS).for_each(|host| world.sim.set_wall(host, 7 * 24 * HOUR_MS, bound));
         all_hosts_work(&mut world, &PARTITION_KEYS);
@@ -92,8 +108,13 @@ fn single_clock_an_hour_ahead_falls_back_to_log_time() {
     world.sim.restart(1);
     world.sim.run_for(SECOND / 10);
     let name = world.sim.app(1).unwrap().table.name(key(0));
-    let refused = world.on(1, |app| Plan::appending(9, &PARTITION_KEYS).run(app.table, Some(name)));
-    assert!(matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))), "{refused:?}");
+    let refused = world.on(1, |app| {
+        Plan::appending(9, &PARTITION_KEYS).run(app.table, Some(name))
+    });
+    assert!(
+        matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))),
+        "{refused:?}"
+    );
     world.sim.run_for(SECOND);
     all_hosts_work(&mut world, &PARTITION_KEYS);
     assert!((1..=HOSTS).all(|host| ahead_ms(&world, host).abs() < 1000));
@@ -103,17 +124,34 @@ fn single_clock_an_hour_ahead_falls_back_to_log_time() {
 /// the partition of key 4. Returns a host that was never ahead.
 fn jump_a_majority(world: &mut World, bound: Option<Duration>) -> u64 {
     let map = world.sim.app(1).unwrap().partitions.unwrap().map();
-    let hosts = |list_key| map.placement(map.group_of(&key(list_key)).unwrap()).unwrap().hosts().to_vec();
+    let hosts = |list_key| {
+        map.placement(map.group_of(&key(list_key)).unwrap())
+            .unwrap()
+            .hosts()
+            .to_vec()
+    };
     let (first, other) = (hosts(0), hosts(4));
     let outsider = *first.iter().find(|host| !other.contains(host)).unwrap();
-    let wrong = [outsider, *first.iter().find(|host| **host != outsider).unwrap()].map(|host| host.0);
-    wrong.iter().for_each(|host| world.sim.set_wall(*host, YEAR_MS, bound));
+    let wrong = [
+        outsider,
+        *first.iter().find(|host| **host != outsider).unwrap(),
+    ]
+    .map(|host| host.0);
+    wrong
+        .iter()
+        .for_each(|host| world.sim.set_wall(*host, YEAR_MS, bound));
     let has_jumped = (0..10).any(|_| {
         world.sim.run_for(SECOND);
-        world.on(wrong[0], async |app| app.table.read_at(app.table.now(), [key(0)]).await).is_ok()
+        world
+            .on(wrong[0], async |app| {
+                app.table.read_at(app.table.now(), [key(0)]).await
+            })
+            .is_ok()
     });
     assert!(has_jumped);
-    wrong.iter().for_each(|host| world.sim.set_wall(*host, 0, bound));
+    wrong
+        .iter()
+        .for_each(|host| world.sim.set_wall(*host, 0, bound));
     (1..=HOSTS).find(|host| !wrong.contains(host)).unwrap()
 }
 
@@ -128,8 +166,13 @@ pub(super) fn majority_clock_jump_in_one_partition_blocks_no_host() {
     append(&mut world, host, 2, &[0]).unwrap();
     let between = world.sim.app(host).unwrap().table.now();
     append(&mut world, host, 3, &[4]).unwrap();
-    let view = world.on(host, async move |app| app.table.read_at(between, [key(0), key(4)]).await);
-    assert_eq!(lists(&view.unwrap(), [0, 4]), [(0, vec![2]), (4, vec![1])].into());
+    let view = world.on(host, async move |app| {
+        app.table.read_at(between, [key(0), key(4)]).await
+    });
+    assert_eq!(
+        lists(&view.unwrap(), [0, 4]),
+        [(0, vec![2]), (4, vec![1])].into()
+    );
     all_hosts_work(&mut world, &PARTITION_KEYS);
 
     world.sim.set_wall(host, 2 * YEAR_MS, None);
@@ -150,7 +193,10 @@ pub(super) fn clock_bound_wait_future_partition_delays_no_other() {
     for host in 1..=HOSTS {
         world.read(host, [0]).unwrap();
         let refused = append(&mut world, host, 9, &[0, 4]);
-        assert!(matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))), "{refused:?}");
+        assert!(
+            matches!(refused, Err(Failure::Table(Error::ClockAhead(_)))),
+            "{refused:?}"
+        );
         append(&mut world, host, host as u32, &[4]).unwrap();
         assert!(ahead_ms(&world, host) < 1000);
     }
@@ -161,8 +207,9 @@ pub(super) fn clock_bound_wait_future_partition_delays_no_other() {
 pub(super) fn clock_bound_wait_future_read_delays_no_writer() {
     let mut world = with_clock_bound_wait(Backend::Raft);
     let timestamp = timestamp_in(&world, 3 * SECOND);
-    let reader =
-        world.sim.spawn(1, async move |app, _| app.table.read_at(timestamp, PARTITION_KEYS.map(key)).await);
+    let reader = world.sim.spawn(1, async move |app, _| {
+        app.table.read_at(timestamp, PARTITION_KEYS.map(key)).await
+    });
     world.sim.run_for(SECOND / 2);
     for host in 1..=2 {
         let began = world.sim.now();
@@ -170,10 +217,15 @@ pub(super) fn clock_bound_wait_future_read_delays_no_writer() {
         assert!(world.sim.now() < began + SECOND / 2 && !reader.is_over());
     }
     assert!(world.sim.run_until(3 * SECOND, |_| reader.is_over()));
-    assert_eq!(lists(&reader.take().unwrap().unwrap(), PARTITION_KEYS), same_lists(&PARTITION_KEYS, &[1, 2]));
+    assert_eq!(
+        lists(&reader.take().unwrap().unwrap(), PARTITION_KEYS),
+        same_lists(&PARTITION_KEYS, &[1, 2])
+    );
 
     let beyond_the_deadline = timestamp_in(&world, 6 * SECOND);
-    let refused = world.on(1, async move |app| app.table.read_at(beyond_the_deadline, [key(0)]).await);
+    let refused = world.on(1, async move |app| {
+        app.table.read_at(beyond_the_deadline, [key(0)]).await
+    });
     assert!(matches!(refused, Err(Error::ClockAhead(_))), "{refused:?}");
 }
 
@@ -186,10 +238,17 @@ pub(super) fn clock_bound_wait_future_name_delays_only_its_caller() {
         primary: key(0).to_vec().into(),
     };
     let asked = name.clone();
-    world.sim.spawn(1, async move |app, _| app.table.outcome::<Lists>(&asked).await);
-    world.sim.spawn(2, move |app, _| Plan::appending(9, &[0]).run(app.table, Some(name)));
+    world.sim.spawn(1, async move |app, _| {
+        app.table.outcome::<Lists>(&asked).await
+    });
+    world.sim.spawn(2, move |app, _| {
+        Plan::appending(9, &[0]).run(app.table, Some(name))
+    });
     world.sim.run_for(SECOND / 2);
     let began = world.sim.now();
     append(&mut world, 3, 1, &[0]).unwrap();
-    assert!(world.sim.now() < began + SECOND, "the commit has waited for the name's time");
+    assert!(
+        world.sim.now() < began + SECOND,
+        "the commit has waited for the name's time"
+    );
 }

@@ -29,8 +29,13 @@ pub(super) enum CommandFault {
 }
 
 impl CommandFault {
-    pub(super) const ALL: [Self; 5] =
-        [Self::Delay, Self::Repeat, Self::LoseResponse, Self::CrashBefore, Self::CrashAfter];
+    pub(super) const ALL: [Self; 5] = [
+        Self::Delay,
+        Self::Repeat,
+        Self::LoseResponse,
+        Self::CrashBefore,
+        Self::CrashAfter,
+    ];
 }
 
 /// The two-phase commit phase to which a command belongs.
@@ -44,15 +49,20 @@ pub(super) enum Phase {
 impl Phase {
     pub(super) const ALL: [Self; 3] = [Self::Prepare, Self::Decide, Self::Finish];
 
-    fn is_in(self, Command { step, resolutions, .. }: &Command) -> bool {
+    fn is_in(
+        self,
+        Command {
+            step, resolutions, ..
+        }: &Command,
+    ) -> bool {
         match self {
             Self::Prepare => matches!(step, Step::Prepare { .. } | Step::PrepareIf { .. }),
             Self::Decide => {
                 matches!(step, Step::Commit { prepared, .. } | Step::CommitIf { prepared, .. } if !prepared.is_empty())
             }
-            Self::Finish => {
-                resolutions.iter().any(|resolution| matches!(resolution, Resolution::Finish { .. }))
-            }
+            Self::Finish => resolutions
+                .iter()
+                .any(|resolution| matches!(resolution, Resolution::Finish { .. })),
         }
     }
 }
@@ -90,9 +100,14 @@ impl Mechanism {
     fn is_in(self, Command { step, limits, .. }: &Command) -> bool {
         match (self, step) {
             (Self::RangeLock, Step::PrepareIf { conditions, .. }) => !conditions.ranges.is_empty(),
-            (Self::InheritedValue, Step::CommitIf { conditions, .. }) => !conditions.values.is_empty(),
-            (Self::TicketInPrepare, Step::PrepareIf { conditions, .. }) => !conditions.tickets.is_empty(),
-            (Self::TicketExpiry, Step::ExpireTickets { .. }) | (Self::Hold, Step::ScopedHold { .. }) => true,
+            (Self::InheritedValue, Step::CommitIf { conditions, .. }) => {
+                !conditions.values.is_empty()
+            }
+            (Self::TicketInPrepare, Step::PrepareIf { conditions, .. }) => {
+                !conditions.tickets.is_empty()
+            }
+            (Self::TicketExpiry, Step::ExpireTickets { .. })
+            | (Self::Hold, Step::ScopedHold { .. }) => true,
             (Self::Trim, _) => limits.history_bytes_max < TableConfig::default().history_bytes_max,
             _ => false,
         }
@@ -138,10 +153,14 @@ pub(super) struct FaultyRoute {
 
 impl FaultyRoute {
     fn choose_fault(&self, command: &Command) -> Option<CommandFault> {
-        let (mut command_faults, mut random) =
-            (self.command_faults.lock().unwrap(), self.random.lock().unwrap());
+        let (mut command_faults, mut random) = (
+            self.command_faults.lock().unwrap(),
+            self.random.lock().unwrap(),
+        );
         command_faults.sent += 1;
-        command_faults.mechanisms.extend(Mechanism::ALL.into_iter().filter(|it| it.is_in(command)));
+        command_faults
+            .mechanisms
+            .extend(Mechanism::ALL.into_iter().filter(|it| it.is_in(command)));
         if let Step::Prepare { attempt, .. }
         | Step::PrepareIf { attempt, .. }
         | Step::Commit { attempt, .. }
@@ -156,23 +175,37 @@ impl FaultyRoute {
         let kinds: &[CommandFault] = if random.one_in(command_faults.crashes_one_in) {
             &[CommandFault::CrashBefore, CommandFault::CrashAfter]
         } else {
-            &[CommandFault::Delay, CommandFault::Repeat, CommandFault::Repeat, CommandFault::LoseResponse]
+            &[
+                CommandFault::Delay,
+                CommandFault::Repeat,
+                CommandFault::Repeat,
+                CommandFault::LoseResponse,
+            ]
         };
-        let fault = random.pick(kinds).copied().filter(|_| random.one_in(command_faults.one_in))?;
+        let fault = random
+            .pick(kinds)
+            .copied()
+            .filter(|_| random.one_in(command_faults.one_in))?;
         let phases = Phase::ALL.into_iter().filter(|phase| phase.is_in(command));
-        command_faults.injected.extend(phases.map(|phase| (phase, fault)));
+        command_faults
+            .injected
+            .extend(phases.map(|phase| (phase, fault)));
         Some(fault)
     }
 
     /// Returns a table on this route that waits for contended keys in the queues of `host`, as a remote table does.
     pub(super) fn remote_table(&self, host: &Table, seed: u64) -> Table {
-        let route = Self { turn_host: Some(host.clone()), ..self.clone() };
+        let route = Self {
+            turn_host: Some(host.clone()),
+            ..self.clone()
+        };
         let config = host.coordinator().config().clone().seed(Some(seed));
         Table::start(Box::new(route), Arc::new(self.process.clock()), config).unwrap()
     }
 
     async fn crash(&self) {
-        self.process.exit("the process crashes during a transaction");
+        self.process
+            .exit("the process crashes during a transaction");
         pending::<()>().await;
     }
 
@@ -181,7 +214,10 @@ impl FaultyRoute {
         loop {
             let (gap, position) = {
                 let mut random = self.random.lock().unwrap();
-                (random.below(gap_max.as_micros() as u64), random.next() as usize)
+                (
+                    random.below(gap_max.as_micros() as u64),
+                    random.next() as usize,
+                )
             };
             self.process.sleep(Duration::from_micros(gap)).await;
             let command = {
@@ -213,19 +249,33 @@ impl Route for FaultyRoute {
     }
 
     fn led(&self) -> Vec<Bytes> {
-        if self.turn_host.is_none() { self.route.led() } else { Vec::new() }
+        if self.turn_host.is_none() {
+            self.route.led()
+        } else {
+            Vec::new()
+        }
     }
 
     fn turn_host(&self, _: &[u8]) -> Option<Arc<dyn TurnHost>> {
-        Some(Arc::new(SimulatedTurnHost { host: self.turn_host.clone()?, route: self.clone() }))
+        Some(Arc::new(SimulatedTurnHost {
+            host: self.turn_host.clone()?,
+            route: self.clone(),
+        }))
     }
 
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
         if command.step.version() > 0 && self.command_faults.lock().unwrap().is_version_0 {
             self.command_faults.lock().unwrap().refused += 1;
-            return async { Err(Error::Refused { reason: "the command needs version 1".into() }) }.boxed();
+            return async {
+                Err(Error::Refused {
+                    reason: "the command needs version 1".into(),
+                })
+            }
+            .boxed();
         }
-        let Some(fault) = self.choose_fault(&command) else { return self.route.propose(command) };
+        let Some(fault) = self.choose_fault(&command) else {
+            return self.route.propose(command);
+        };
         async move {
             let delay = |command| self.command_faults.lock().unwrap().late.push(command);
             match fault {
@@ -234,7 +284,10 @@ impl Route for FaultyRoute {
                     let reply = self.route.propose(command.clone()).await;
                     // Partitions guarantee that a rejected command is never applied later.
                     // A name from the future gets no record, and relies on that.
-                    if reply.as_ref().is_ok_and(|reply| !matches!(reply, Reply::ClockAhead(_))) {
+                    if reply
+                        .as_ref()
+                        .is_ok_and(|reply| !matches!(reply, Reply::ClockAhead(_)))
+                    {
                         delay(command);
                     }
                     return reply;
@@ -246,7 +299,9 @@ impl Route for FaultyRoute {
                     self.crash().await;
                 }
             }
-            Err(Error::OutcomeUnknown { reason: format!("{fault:?}") })
+            Err(Error::OutcomeUnknown {
+                reason: format!("{fault:?}"),
+            })
         }
         .boxed()
     }

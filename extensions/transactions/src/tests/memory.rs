@@ -12,7 +12,9 @@ use crate::{Error, Table};
 
 fn put(world: &mut World, key: [u8; 1], bytes: usize) -> Result<(), Error> {
     world.on(1, async move |app| {
-        app.table.transact(async move |t| t.put(key, Raw(vec![0; bytes].into()))).await
+        app.table
+            .transact(async move |t| t.put(key, Raw(vec![0; bytes].into())))
+            .await
     })
 }
 
@@ -32,7 +34,13 @@ pub(super) fn history_and_outcomes_stay_within_host_budget_after_splits() {
         }
         put(&mut world, key(list_key), 4 << 10).unwrap();
         world.sim.run_for(scenario.time_unit() / 8);
-        highest = highest.max(world.statuses().iter().map(|it| it.history_bytes + it.outcome_bytes).sum());
+        highest = highest.max(
+            world
+                .statuses()
+                .iter()
+                .map(|it| it.history_bytes + it.outcome_bytes)
+                .sum(),
+        );
     }
     assert!((BUDGET / 2..=BUDGET).contains(&highest), "{highest}");
 }
@@ -41,7 +49,10 @@ pub(super) fn history_and_outcomes_stay_within_host_budget_after_splits() {
 fn full_host_rejects_growth_until_data_is_deleted_or_host_is_gone() {
     let mut world = world(Backend::Model);
     let (model, config) = (world.model.clone(), world.scenario.config());
-    let limited = config.clone().seed(Some(1)).host_data_bytes_max(Some(10 << 10));
+    let limited = config
+        .clone()
+        .seed(Some(1))
+        .host_data_bytes_max(Some(10 << 10));
     // This table takes the place of a fifth host, and runs in the process of host 3.
     world.sim.spawn(3, async move |_, process| {
         let route = Box::new(model.route(&process).on_host(NodeId(5)));
@@ -70,14 +81,19 @@ fn full_host_rejects_growth_until_data_is_deleted_or_host_is_gone() {
 fn reader_whose_hold_would_fill_host_loses_hold_and_writes_continue() {
     let mut world = world(Backend::Model);
     let (model, config) = (world.model.clone(), world.scenario.config());
-    let limited = config.clone().seed(Some(1)).host_data_bytes_max(Some(10 << 10));
+    let limited = config
+        .clone()
+        .seed(Some(1))
+        .host_data_bytes_max(Some(10 << 10));
     world.sim.spawn(3, async move |_, process| {
         let route = Box::new(model.route(&process).on_host(NodeId(5)));
         let _table = Table::start(route, Arc::new(process.clock()), limited);
         std::future::pending::<()>().await;
     });
     put(&mut world, key(0), 6 << 10).unwrap();
-    let hold = world.on(2, async |app| app.table.hold(KeyRange::all()).await.unwrap());
+    let hold = world.on(2, async |app| {
+        app.table.hold(KeyRange::all()).await.unwrap()
+    });
     put(&mut world, key(0), 6 << 10).unwrap();
     world.sim.run_for(config.lease() * 2);
     assert_eq!(put(&mut world, key(8), 2), Ok(()));
@@ -101,11 +117,18 @@ fn replicas_on_real_partitions_stay_within_host_budget() {
         let bytes = world.on(host.0, async |app| {
             let mut bytes = 0;
             for key in app.route.hosted().unwrap().1 {
-                let status = app.table.tablet_status(&app.route.span_of(&key).unwrap()).await.unwrap();
+                let status = app
+                    .table
+                    .tablet_status(&app.route.span_of(&key).unwrap())
+                    .await
+                    .unwrap();
                 bytes += status.history_bytes + status.outcome_bytes;
             }
             bytes
         });
-        assert!((1..=BUDGET).contains(&bytes), "host {host} has {bytes} bytes");
+        assert!(
+            (1..=BUDGET).contains(&bytes),
+            "host {host} has {bytes} bytes"
+        );
     }
 }

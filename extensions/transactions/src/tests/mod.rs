@@ -38,8 +38,11 @@ use self::world::{Backend, Report, Scenario, World, simulate};
 
 fn scenario(backend: Backend, seed: u64) -> Scenario {
     let clocks_exceed_bound = backend != Backend::Model && seed % 4 == 3;
-    let (is_bounded, is_hashed, retention_bytes_max) =
-        (seed % 2 == 1, seed % 5 == 2, (seed % 3 == 1).then_some(8 << 10));
+    let (is_bounded, is_hashed, retention_bytes_max) = (
+        seed % 2 == 1,
+        seed % 5 == 2,
+        (seed % 3 == 1).then_some(8 << 10),
+    );
     Scenario {
         is_bounded,
         is_hashed,
@@ -55,9 +58,15 @@ fn run_checked(scenario: Scenario) -> Report {
 }
 
 fn assert_enough_commits(reports: &[Report]) {
-    let (commits, runs) = (reports.iter().map(|report| report.commits).sum::<usize>(), reports.len());
+    let (commits, runs) = (
+        reports.iter().map(|report| report.commits).sum::<usize>(),
+        reports.len(),
+    );
     println!("{commits} commits in {runs} runs");
-    assert!(commits >= 10 * runs, "{commits} commits in {runs} runs are too few");
+    assert!(
+        commits >= 10 * runs,
+        "{commits} commits in {runs} runs are too few"
+    );
 }
 
 fn check_properties(backend: Backend, seeds: Range<u64>) {
@@ -77,15 +86,31 @@ fn check_properties(backend: Backend, seeds: Range<u64>) {
 }
 
 fn check_properties_on_model(seeds: Range<u64>) {
-    let reports: Vec<Report> = seeds.map(|seed| run_checked(scenario(Backend::Model, seed))).collect();
+    let reports: Vec<Report> = seeds
+        .map(|seed| run_checked(scenario(Backend::Model, seed)))
+        .collect();
     assert_enough_commits(&reports);
-    let injected: BTreeSet<_> = reports.iter().flat_map(|report| &report.command_faults).collect();
-    for pair in Phase::ALL.into_iter().flat_map(|phase| CommandFault::ALL.map(|fault| (phase, fault))) {
-        assert!(reports.len() == 1 || injected.contains(&pair), "{pair:?} has not occurred");
+    let injected: BTreeSet<_> = reports
+        .iter()
+        .flat_map(|report| &report.command_faults)
+        .collect();
+    for pair in Phase::ALL
+        .into_iter()
+        .flat_map(|phase| CommandFault::ALL.map(|fault| (phase, fault)))
+    {
+        assert!(
+            reports.len() == 1 || injected.contains(&pair),
+            "{pair:?} has not occurred"
+        );
     }
     for mechanism in Mechanism::ALL {
-        let is_reached = reports.iter().any(|report| report.mechanisms.contains(&mechanism));
-        assert!(reports.len() == 1 || is_reached, "{mechanism:?} was not reached");
+        let is_reached = reports
+            .iter()
+            .any(|report| report.mechanisms.contains(&mechanism));
+        assert!(
+            reports.len() == 1 || is_reached,
+            "{mechanism:?} was not reached"
+        );
     }
 }
 
@@ -113,11 +138,14 @@ fn random_faults_on_model_keep_properties() {
 fn split_halves_in_one_tablet_keep_properties() {
     for seed in more_seeds(6) {
         let mut world = World::new(scenario(Backend::Model, seed));
-        [2, 6, 10].into_iter().for_each(|at| world.model.begin_split(&clients::key(at)));
+        [2, 6, 10]
+            .into_iter()
+            .for_each(|at| world.model.begin_split(&clients::key(at)));
         world.start_clients(8);
         world.run_with_faults(30);
-        let commits =
-            world.finish_and_check().unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
+        let commits = world
+            .finish_and_check()
+            .unwrap_or_else(|violation| panic!("seed {seed}: {violation:?}"));
         assert!(commits >= 10, "{commits} commits are too few");
     }
 }
@@ -131,7 +159,10 @@ fn clocks_beyond_bound_keep_properties_except_real_time() {
     };
     let reports: Vec<Report> = more_seeds(2).map(exceeding).map(run_checked).collect();
     assert_enough_commits(&reports);
-    assert!(reports.iter().all(|report| report.bound_violations > 0), "no clock has left its bound");
+    assert!(
+        reports.iter().all(|report| report.bound_violations > 0),
+        "no clock has left its bound"
+    );
 }
 
 #[test]

@@ -41,7 +41,9 @@ pub(super) struct Model(Arc<Mutex<BTreeMap<Bytes, Group>>>);
 
 impl Model {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new([(Bytes::new(), Group::default())].into())))
+        Self(Arc::new(Mutex::new(
+            [(Bytes::new(), Group::default())].into(),
+        )))
     }
 
     pub(super) fn split(&self, at: &[u8]) {
@@ -49,7 +51,12 @@ impl Model {
         if *start != *at {
             let lower = groups.get_mut(&start).unwrap();
             let (tablet, earlier) = (lower.tablet.split_off(at), lower.earlier.clone());
-            let upper = Group { tablet, earlier, announced_split: None, ..*lower };
+            let upper = Group {
+                tablet,
+                earlier,
+                announced_split: None,
+                ..*lower
+            };
             groups.insert(Bytes::copy_from_slice(at), upper);
         }
     }
@@ -57,13 +64,23 @@ impl Model {
     /// Announces a split to the routers without ever performing it.
     pub(super) fn begin_split(&self, at: &[u8]) {
         let start = self.start_of(at);
-        self.0.lock().unwrap().get_mut(&start).unwrap().announced_split = Some(Bytes::copy_from_slice(at));
+        self.0
+            .lock()
+            .unwrap()
+            .get_mut(&start)
+            .unwrap()
+            .announced_split = Some(Bytes::copy_from_slice(at));
     }
 
     /// Makes the group of `key` leaderless until `until`.
     pub(super) fn stall(&self, key: &[u8], until: Duration) {
         let start = self.start_of(key);
-        self.0.lock().unwrap().get_mut(&start).unwrap().stalled_until = until;
+        self.0
+            .lock()
+            .unwrap()
+            .get_mut(&start)
+            .unwrap()
+            .stalled_until = until;
     }
 
     pub(super) fn set_silent(&self, key: &[u8], is_silent: bool) {
@@ -78,7 +95,12 @@ impl Model {
 
     /// Returns the current state of each group.
     pub(super) fn tablets(&self) -> Vec<Tablet> {
-        self.0.lock().unwrap().values().map(|group| group.tablet.clone()).collect()
+        self.0
+            .lock()
+            .unwrap()
+            .values()
+            .map(|group| group.tablet.clone())
+            .collect()
     }
 
     fn starts(&self) -> Vec<Bytes> {
@@ -86,12 +108,27 @@ impl Model {
     }
 
     fn start_of(&self, key: &[u8]) -> Bytes {
-        self.0.lock().unwrap().keys().rfind(|start| ***start <= *key).unwrap().clone()
+        self.0
+            .lock()
+            .unwrap()
+            .keys()
+            .rfind(|start| ***start <= *key)
+            .unwrap()
+            .clone()
     }
 
     pub(super) fn route(&self, process: &Process) -> ModelRoute {
-        let (map, random) = (Mutex::new(self.starts()), Mutex::new(process.random("route")));
-        ModelRoute { model: self.clone(), host: process.id(), process: process.clone(), map, random }
+        let (map, random) = (
+            Mutex::new(self.starts()),
+            Mutex::new(process.random("route")),
+        );
+        ModelRoute {
+            model: self.clone(),
+            host: process.id(),
+            process: process.clone(),
+            map,
+            random,
+        }
     }
 }
 
@@ -116,7 +153,9 @@ impl ModelRoute {
 
     async fn simulate_latency(&self) {
         let delay_max_us = if self.below(10) == 0 { 20_000 } else { 2_000 };
-        self.process.sleep(Duration::from_micros(self.below(delay_max_us))).await;
+        self.process
+            .sleep(Duration::from_micros(self.below(delay_max_us)))
+            .await;
     }
 
     fn with_group<T>(
@@ -133,7 +172,9 @@ impl ModelRoute {
         let mut groups = self.model.0.lock().unwrap();
         let group = groups.get_mut(&start).unwrap();
         if needs_leader && self.process.now() < group.stalled_until {
-            return Err(Error::Unavailable { reason: "no leader".into() });
+            return Err(Error::Unavailable {
+                reason: "no leader".into(),
+            });
         }
         Ok(work(group))
     }
@@ -141,14 +182,32 @@ impl ModelRoute {
 
 impl Route for ModelRoute {
     fn group_of(&self, key: &[u8]) -> Option<GroupId> {
-        Some(GroupId(stable_hash(&self.span_of(key)?.range()?.start.0) as u32))
+        Some(GroupId(
+            stable_hash(&self.span_of(key)?.range()?.start.0) as u32
+        ))
     }
 
     fn span_of(&self, key: &[u8]) -> Option<Span> {
         let mut cuts = self.map.lock().unwrap().clone();
-        cuts.extend(self.model.0.lock().unwrap().values().filter_map(|group| group.announced_split.clone()));
-        let start = cuts.iter().filter(|cut| ***cut <= *key).max()?.clone().into();
-        let end = cuts.into_iter().filter(|cut| **cut > *key).min().map(Into::into);
+        cuts.extend(
+            self.model
+                .0
+                .lock()
+                .unwrap()
+                .values()
+                .filter_map(|group| group.announced_split.clone()),
+        );
+        let start = cuts
+            .iter()
+            .filter(|cut| ***cut <= *key)
+            .max()?
+            .clone()
+            .into();
+        let end = cuts
+            .into_iter()
+            .filter(|cut| **cut > *key)
+            .min()
+            .map(Into::into);
         Some(Span::Range(KeyRange { start, end }))
     }
 
@@ -158,7 +217,10 @@ impl Route for ModelRoute {
 
     fn led(&self) -> Vec<Bytes> {
         let groups = self.model.0.lock().unwrap();
-        let assigned = groups.iter().skip(self.process.id().0 as usize - 1).step_by(4);
+        let assigned = groups
+            .iter()
+            .skip(self.process.id().0 as usize - 1)
+            .step_by(4);
         assigned
             .filter(|(_, group)| group.stalled_until <= self.process.now())
             .map(|(start, _)| start.clone())
@@ -168,7 +230,10 @@ impl Route for ModelRoute {
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
         async move {
             self.simulate_latency().await;
-            let (keys, now) = (command.keys().cloned().collect::<Vec<_>>(), self.process.now());
+            let (keys, now) = (
+                command.keys().cloned().collect::<Vec<_>>(),
+                self.process.now(),
+            );
             if self.with_group(&keys, false, |group| group.is_silent) == Ok(true) {
                 return pending().await;
             }
@@ -177,7 +242,14 @@ impl Route for ModelRoute {
                 group.earlier.truncate(LAG_MAX - 1);
                 group.earlier.push_front((now, group.tablet.clone()));
                 let time = LogTime(time_ms + group.ahead_ms);
-                group.tablet.apply(ApplyContext { index: Index(1), offset: 0, time }, command)
+                group.tablet.apply(
+                    ApplyContext {
+                        index: Index(1),
+                        offset: 0,
+                        time,
+                    },
+                    command,
+                )
             });
             self.simulate_latency().await;
             reply
@@ -191,12 +263,24 @@ impl Route for ModelRoute {
             if is_linearizable || self.below(4) == 0 {
                 self.simulate_latency().await;
             }
-            let lag = if is_linearizable { LAG_MAX } else { self.below(3 * LAG_MAX as u64) as usize };
-            self.with_group(&query.keys().cloned().collect::<Vec<_>>(), is_linearizable, |group| {
-                let earlier =
-                    group.earlier.get(lag).filter(|(until, _)| self.process.now() < *until + LAG_TIME_MAX);
-                earlier.map_or(&group.tablet, |(_, tablet)| tablet).query(query.clone())
-            })
+            let lag = if is_linearizable {
+                LAG_MAX
+            } else {
+                self.below(3 * LAG_MAX as u64) as usize
+            };
+            self.with_group(
+                &query.keys().cloned().collect::<Vec<_>>(),
+                is_linearizable,
+                |group| {
+                    let earlier = group
+                        .earlier
+                        .get(lag)
+                        .filter(|(until, _)| self.process.now() < *until + LAG_TIME_MAX);
+                    earlier
+                        .map_or(&group.tablet, |(_, tablet)| tablet)
+                        .query(query.clone())
+                },
+            )
         }
         .boxed()
     }

@@ -41,10 +41,23 @@ pub(super) async fn increment(
 
 /// Leaves a ticket in the queue of [`HOT`], as a crashed coordinator would.
 pub(super) fn abandon_ticket(world: &mut World, ticket: u64) {
-    let action = QueueAction::Join { is_writer: true, replaces: None };
-    let step = Step::Queue { key: Bytes::from_static(HOT.as_bytes()), ticket, action };
-    let command = Command { limits: world.scenario.config().limits(), resolutions: Vec::new(), step };
-    world.on(1, async move |app| app.route.propose(command).await).unwrap();
+    let action = QueueAction::Join {
+        is_writer: true,
+        replaces: None,
+    };
+    let step = Step::Queue {
+        key: Bytes::from_static(HOT.as_bytes()),
+        ticket,
+        action,
+    };
+    let command = Command {
+        limits: world.scenario.config().limits(),
+        resolutions: Vec::new(),
+        step,
+    };
+    world
+        .on(1, async move |app| app.route.propose(command).await)
+        .unwrap();
 }
 
 /// Runs a long transaction against a writer on each host, behind the ticket of a dead coordinator.
@@ -72,5 +85,7 @@ pub(super) fn check_progress(world: &mut World, scenario: Scenario) -> Result<()
     let mut counts = results.map_err(|error| Violation(Property::Progress, error.to_string()))?;
     counts.sort_unstable();
     let is_serial = counts.iter().copied().eq(0..counts.len() as u64);
-    require(is_serial, Property::Serializable, || format!("the increments of a hot key read {counts:?}"))
+    require(is_serial, Property::Serializable, || {
+        format!("the increments of a hot key read {counts:?}")
+    })
 }

@@ -16,7 +16,9 @@ use crate::name::Attempt;
 use crate::protocol::{Access, Command, Limits, Reply, Step, Write};
 use crate::route::TurnHost;
 use crate::turn_protocol::{Claim, TurnAction, TurnRequest, TurnResponse};
-use crate::{Error, HybridTime, LockDecision, LockInfo, LockPlan, PlannedLock, Table, TableConfig, Tablet};
+use crate::{
+    Error, HybridTime, LockDecision, LockInfo, LockPlan, PlannedLock, Table, TableConfig, Tablet,
+};
 
 /// A timeout that does not expire even on a slow machine.
 const LONG: Duration = Duration::from_secs(200);
@@ -34,27 +36,44 @@ fn secret(permission: Permission) -> Secret {
 
 fn access() -> ClientAccess {
     let permissions = [Permission::Read, Permission::Write, Permission::Administer];
-    permissions.into_iter().fold(ClientAccess::default(), |access, it| access.secret(it, secret(it)))
+    permissions
+        .into_iter()
+        .fold(ClientAccess::default(), |access, it| {
+            access.secret(it, secret(it))
+        })
 }
 
 /// Starts 3 hosts, with ranges that are cut at "m".
 async fn start() -> Vec<Member> {
     let setup = ClusterSetup::<Raft>::new("table", 1..=3).for_hosts();
-    let config = TableConfig::default().lock_timeout(Duration::from_millis(500)).history_retention(LONG);
+    let config = TableConfig::default()
+        .lock_timeout(Duration::from_millis(500))
+        .history_retention(LONG);
     let start = async |id: u64| {
-        let partitions =
-            Partitions::open(&setup.start_host(id)).hosts(1..=3).by_range(["m"]).start().unwrap();
+        let partitions = Partitions::open(&setup.start_host(id))
+            .hosts(1..=3)
+            .by_range(["m"])
+            .start()
+            .unwrap();
         let table = Table::with_config(partitions.clone(), config.clone()).unwrap();
         let listener = table.listen("127.0.0.1:0", access()).await.unwrap();
-        Member { partitions, table, listener }
+        Member {
+            partitions,
+            table,
+            listener,
+        }
     };
     join_all((1..=3).map(start)).await
 }
 
 fn builder(members: &[Member], permission: Permission) -> RemoteBuilder<Tablet> {
-    let addresses = members.iter().map(|member| member.listener.local_addr().to_string());
+    let addresses = members
+        .iter()
+        .map(|member| member.listener.local_addr().to_string());
     let config = RemoteConfig::default().request_timeout(LONG);
-    RemotePartitions::builder("table", addresses).credentials(secret(permission)).config(config)
+    RemotePartitions::builder("table", addresses)
+        .credentials(secret(permission))
+        .config(config)
 }
 
 async fn connect(members: &[Member], permission: Permission) -> Table {
@@ -79,7 +98,10 @@ async fn values(table: &Table) -> [Option<u64>; 2] {
 }
 
 /// Sends a step without a coordinator, with limits that keep nothing and allow any timestamp.
-async fn send(client: &RemotePartitions<Tablet>, step: Step) -> Result<Reply, quorate_partitions::Error> {
+async fn send(
+    client: &RemotePartitions<Tablet>,
+    step: Step,
+) -> Result<Reply, quorate_partitions::Error> {
     let limits = Limits {
         clock_ahead_max_ms: u64::MAX,
         history_ms: 0,
@@ -89,7 +111,11 @@ async fn send(client: &RemotePartitions<Tablet>, step: Step) -> Result<Reply, qu
     };
     loop {
         match client
-            .propose_at_most_once(Command { limits, resolutions: Vec::new(), step: step.clone() })
+            .propose_at_most_once(Command {
+                limits,
+                resolutions: Vec::new(),
+                step: step.clone(),
+            })
             .await
         {
             Err(error) if error.may_have_happened() => {}
@@ -104,7 +130,12 @@ async fn named_transaction_of_two_remote_tables_commits_once() {
     let tables = join_all([(); 2].map(|()| connect(&members, Permission::Write))).await;
     let name = tables[0].name("a").to_string().parse().unwrap();
     for (table, result) in tables.iter().zip([7_u64, 8]) {
-        assert_eq!(table.transact_as(&name, async |_| Ok::<_, Error>(result)).await, Ok(7));
+        assert_eq!(
+            table
+                .transact_as(&name, async |_| Ok::<_, Error>(result))
+                .await,
+            Ok(7)
+        );
         assert_eq!(table.outcome(&name).await, Ok(Some(7_u64)));
     }
 }
@@ -112,15 +143,31 @@ async fn named_transaction_of_two_remote_tables_commits_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_only_client_reads_past_lock_of_dead_client() {
     let members = start().await;
-    let (writer, reader) =
-        (connect(&members, Permission::Write).await, connect(&members, Permission::Read).await);
+    let (writer, reader) = (
+        connect(&members, Permission::Write).await,
+        connect(&members, Permission::Read).await,
+    );
     increment(&writer).await.unwrap();
     // A client locks "z" for a transaction whose primary is "a", and dies.
-    let dying = builder(&members, Permission::Write).connect().await.unwrap();
-    let access = Access { key: "z".into(), read: None, write: Some(Write(Some(Bytes::from_static(&[9])))) };
+    let dying = builder(&members, Permission::Write)
+        .connect()
+        .await
+        .unwrap();
+    let access = Access {
+        key: "z".into(),
+        read: None,
+        write: Some(Write(Some(Bytes::from_static(&[9])))),
+    };
     for number in 0.. {
-        let attempt = Attempt { name: writer.name("a"), number };
-        let step = Step::Prepare { attempt, after: writer.now(), accesses: vec![access.clone()] };
+        let attempt = Attempt {
+            name: writer.name("a"),
+            number,
+        };
+        let step = Step::Prepare {
+            attempt,
+            after: writer.now(),
+            accesses: vec![access.clone()],
+        };
         if let Reply::Prepared(_) = send(&dying, step).await.unwrap() {
             break;
         }
@@ -128,15 +175,24 @@ async fn read_only_client_reads_past_lock_of_dead_client() {
     drop(dying);
 
     assert_eq!(values(&reader).await, [Some(1); 2]);
-    assert_eq!(reader.read_at(reader.now(), ["z"]).await.unwrap().get("z"), Ok(Some(1_u64)));
+    assert_eq!(
+        reader.read_at(reader.now(), ["z"]).await.unwrap().get("z"),
+        Ok(Some(1_u64))
+    );
     let (mut scan, mut count) = (reader.scan(KeyRange::all()).await.unwrap(), 0);
     while let Some(page) = scan.next_page().await.unwrap() {
         count += page.len();
     }
     assert_eq!(count, 2);
     let name = reader.name("a");
-    for error in [increment(&reader).await.unwrap_err(), reader.outcome::<u64>(&name).await.unwrap_err()] {
-        assert!(error.to_string().contains("may read, not write") && !error.may_have_happened(), "{error}");
+    for error in [
+        increment(&reader).await.unwrap_err(),
+        reader.outcome::<u64>(&name).await.unwrap_err(),
+    ] {
+        assert!(
+            error.to_string().contains("may read, not write") && !error.may_have_happened(),
+            "{error}"
+        );
     }
     assert_eq!(increment(&writer).await, Ok(2));
 }
@@ -149,18 +205,43 @@ async fn limits_of_remote_command_are_replaced_by_host() {
     let before = table.now();
     table.read_at(before, ["a"]).await.unwrap();
     increment(&table).await.unwrap();
-    let writer = builder(&members, Permission::Write).connect().await.unwrap();
-    assert_eq!(send(&writer, Step::Collect("a".into())).await, Ok(Reply::Done));
+    let writer = builder(&members, Permission::Write)
+        .connect()
+        .await
+        .unwrap();
+    assert_eq!(
+        send(&writer, Step::Collect("a".into())).await,
+        Ok(Reply::Done)
+    );
     values(&table).await;
     for member in &members {
         member.table.read(["a"]).await.unwrap();
-        assert_eq!(member.table.read_at(before, ["a"]).await.unwrap().get("a"), Ok(Some(1_u64)));
+        assert_eq!(
+            member.table.read_at(before, ["a"]).await.unwrap().get("a"),
+            Ok(Some(1_u64))
+        );
     }
 
     let reader = builder(&members, Permission::Read).connect().await.unwrap();
     let moment = HybridTime::at(LogTime(before.wall().0.saturating_add_signed(YEAR_MS)));
-    assert!(matches!(send(&reader, Step::Close { key: "a".into(), moment }).await, Ok(Reply::ClockAhead(_))));
-    assert!(send(&reader, Step::Collect("a".into())).await.unwrap_err().to_string().contains("not write"));
+    assert!(matches!(
+        send(
+            &reader,
+            Step::Close {
+                key: "a".into(),
+                moment
+            }
+        )
+        .await,
+        Ok(Reply::ClockAhead(_))
+    ));
+    assert!(
+        send(&reader, Step::Collect("a".into()))
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("not write")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -171,8 +252,15 @@ async fn remote_table_with_wrong_clock_commits_at_time_of_hosts() {
         clock.set_ahead_ms(error_ms);
         let client = builder(&members, Permission::Write).clock(clock);
         let table = Table::remote(client.connect().await.unwrap()).unwrap();
-        let difference_ms = table.now().wall().0.abs_diff(members[0].table.now().wall().0);
-        assert!(u128::from(difference_ms) < LONG.as_millis(), "{difference_ms} ms");
+        let difference_ms = table
+            .now()
+            .wall()
+            .0
+            .abs_diff(members[0].table.now().wall().0);
+        assert!(
+            u128::from(difference_ms) < LONG.as_millis(),
+            "{difference_ms} ms"
+        );
         assert_eq!(increment(&table).await, Ok(expected));
     }
 }
@@ -181,13 +269,35 @@ async fn remote_table_with_wrong_clock_commits_at_time_of_hosts() {
 async fn remote_table_with_invalid_setup_fails_with_remedy() {
     let mut members = start().await;
     let config = RemoteConfig::default().request_timeout(100 * LONG);
-    let slow = builder(&members, Permission::Write).config(config).connect().await.unwrap();
-    assert!(Table::remote(slow).unwrap_err().to_string().contains("below its outcome_retention"));
+    let slow = builder(&members, Permission::Write)
+        .config(config)
+        .connect()
+        .await
+        .unwrap();
+    assert!(
+        Table::remote(slow)
+            .unwrap_err()
+            .to_string()
+            .contains("below its outcome_retention")
+    );
     let remote = connect(&members, Permission::Write).await;
-    assert!(remote.serve(&members[0].listener).unwrap_err().to_string().contains("use the table of a host"));
+    assert!(
+        remote
+            .serve(&members[0].listener)
+            .unwrap_err()
+            .to_string()
+            .contains("use the table of a host")
+    );
 
-    members[0].listener = members[0].partitions.listen("127.0.0.1:0", access()).await.unwrap();
-    let plain = builder(&members[..1], Permission::Write).connect().await.unwrap();
+    members[0].listener = members[0]
+        .partitions
+        .listen("127.0.0.1:0", access())
+        .await
+        .unwrap();
+    let plain = builder(&members[..1], Permission::Write)
+        .connect()
+        .await
+        .unwrap();
     let error = Table::remote(plain).unwrap_err().to_string();
     assert!(error.contains("call `Table::serve`"), "{error}");
 }
@@ -206,23 +316,47 @@ async fn remote_transactions_on_hot_key_all_commit() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_for_turn_is_granted_only_to_writer() {
     let members = start().await;
-    let claim = Claim { is_writer: true, has_conflicted: true, duration: Duration::MAX };
-    let action = TurnAction::Take { key: "a".into(), claim, age: Duration::MAX, timeout: Duration::MAX };
+    let claim = Claim {
+        is_writer: true,
+        has_conflicted: true,
+        duration: Duration::MAX,
+    };
+    let action = TurnAction::Take {
+        key: "a".into(),
+        claim,
+        age: Duration::MAX,
+        timeout: Duration::MAX,
+    };
     let request = TurnRequest { run: 1, action };
     let channel = async |permission| {
         let client = builder(&members, permission).connect().await.unwrap();
-        (client.channel_for(b"a").unwrap(), client.clock().now() + LONG)
+        (
+            client.channel_for(b"a").unwrap(),
+            client.clock().now() + LONG,
+        )
     };
 
     let (reader, deadline) = channel(Permission::Read).await;
     let error = reader.request(request.clone(), deadline).await.unwrap_err();
-    assert!(error.to_string().contains("may read, not write") && !error.may_have_happened(), "{error}");
+    assert!(
+        error.to_string().contains("may read, not write") && !error.may_have_happened(),
+        "{error}"
+    );
 
     let (writer, deadline) = channel(Permission::Write).await;
-    let error = writer.call::<TurnResponse>((1_u8, 99_u8), deadline).await.unwrap_err();
-    assert!(error.to_string().contains("upgrade the host") && !error.may_have_happened(), "{error}");
+    let error = writer
+        .call::<TurnResponse>((1_u8, 99_u8), deadline)
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("upgrade the host") && !error.may_have_happened(),
+        "{error}"
+    );
     // The host grants no turn while the partition has no leader, or its members have not agreed on their version.
-    while !matches!(writer.request(request.clone(), deadline).await.unwrap(), TurnResponse::Granted(_)) {}
+    while !matches!(
+        writer.request(request.clone(), deadline).await.unwrap(),
+        TurnResponse::Granted(_)
+    ) {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -231,8 +365,15 @@ async fn remote_restore_needs_permission_to_administer() {
     let table = connect(&source, Permission::Administer).await;
     increment(&table).await.unwrap();
     table.backup(&mut backup).await.unwrap();
-    let error = connect(&target, Permission::Write).await.restore(Cursor::new(&backup)).await.unwrap_err();
-    assert!(error.to_string().contains("may write, not administer"), "{error}");
+    let error = connect(&target, Permission::Write)
+        .await
+        .restore(Cursor::new(&backup))
+        .await
+        .unwrap_err();
+    assert!(
+        error.to_string().contains("may write, not administer"),
+        "{error}"
+    );
     let operator = connect(&target, Permission::Administer).await;
     operator.restore(Cursor::new(&backup)).await.unwrap();
     assert_eq!(values(&operator).await, [Some(1); 2]);
@@ -245,26 +386,59 @@ async fn remote_resolution_of_locks_needs_permission_to_administer() {
     increment(&writer).await.unwrap();
     let (holder, age) = (writer.name("a"), Duration::ZERO);
     let (key, primary) = ("z".into(), "a".into());
-    let lock =
-        LockInfo { key, key_count: 1, holder, primary, age, is_stuck: true, is_stale: false, attempt: 0 };
-    let locks = vec![PlannedLock { lock, decision: LockDecision::Unknown, may_lose_atomicity: true }];
-    let plan = LockPlan { locks, ..LockPlan::default() };
+    let lock = LockInfo {
+        key,
+        key_count: 1,
+        holder,
+        primary,
+        age,
+        is_stuck: true,
+        is_stale: false,
+        attempt: 0,
+    };
+    let locks = vec![PlannedLock {
+        lock,
+        decision: LockDecision::Unknown,
+        may_lose_atomicity: true,
+    }];
+    let plan = LockPlan {
+        locks,
+        ..LockPlan::default()
+    };
     let error = writer.resolve_locks(&plan).await.unwrap_err();
-    assert!(error.to_string().contains("may write, not administer"), "{error}");
-    assert_eq!(connect(&members, Permission::Administer).await.resolve_locks(&plan).await, Ok(1));
+    assert!(
+        error.to_string().contains("may write, not administer"),
+        "{error}"
+    );
+    assert_eq!(
+        connect(&members, Permission::Administer)
+            .await
+            .resolve_locks(&plan)
+            .await,
+        Ok(1)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn name_in_restored_backup_does_not_commit_again() {
     let (source, target, mut backup) = (start().await, start().await, Vec::new());
-    let (old, new) =
-        (connect(&source, Permission::Administer).await, connect(&target, Permission::Administer).await);
+    let (old, new) = (
+        connect(&source, Permission::Administer).await,
+        connect(&target, Permission::Administer).await,
+    );
     let name = old.name("a");
-    old.transact_as(&name, async |transaction| transaction.put("a", 1_u64)).await.unwrap();
+    old.transact_as(&name, async |transaction| transaction.put("a", 1_u64))
+        .await
+        .unwrap();
     old.backup(&mut backup).await.unwrap();
     new.restore(Cursor::new(&backup)).await.unwrap();
-    let again = new.transact_as(&name, async |transaction| transaction.put("a", 2_u64)).await;
+    let again = new
+        .transact_as(&name, async |transaction| transaction.put("a", 2_u64))
+        .await;
     assert!(matches!(again, Err(Error::Forgotten { .. })), "{again:?}");
-    assert!(matches!(new.outcome::<()>(&name).await, Err(Error::Forgotten { .. })));
+    assert!(matches!(
+        new.outcome::<()>(&name).await,
+        Err(Error::Forgotten { .. })
+    ));
     assert_eq!(increment(&new).await, Ok(2));
 }

@@ -13,8 +13,8 @@ use super::history::{Lists, Property, Violation};
 use super::world::{BOUND, Backend, HOSTS, Scenario, World};
 use crate::protocol::{Command, Leftovers, Reply, Resolution, Step, Verdict};
 use crate::{
-    Error, HybridTime, KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, Table, TableConfig,
-    Transaction,
+    Error, HybridTime, KEY_BYTES_MAX, TRANSACTION_BYTES_MAX, TRANSACTION_KEYS_MAX, Table,
+    TableConfig, Transaction,
 };
 
 /// A key of each partition. The first key is the primary.
@@ -28,7 +28,12 @@ pub(super) fn world(backend: Backend) -> World {
     world
 }
 
-pub(super) fn append(world: &mut World, host: u64, number: u32, keys: &[u8]) -> Result<Lists, Failure> {
+pub(super) fn append(
+    world: &mut World,
+    host: u64,
+    number: u32,
+    keys: &[u8],
+) -> Result<Lists, Failure> {
     let plan = Plan::appending(number, keys);
     world.on(host, |app| plan.run(app.table, None))
 }
@@ -41,7 +46,9 @@ pub(super) fn same_lists(keys: &[u8], list: &[u32]) -> Lists {
 /// Injects `fault` into the first command that matches `is_target`.
 pub(super) fn inject_once(world: &World, fault: CommandFault, is_target: fn(&Command) -> bool) {
     let mut fault = Some(fault);
-    world.command_faults().script = Some(Box::new(move |command| fault.take_if(|_| is_target(command))));
+    world.command_faults().script = Some(Box::new(move |command| {
+        fault.take_if(|_| is_target(command))
+    }));
 }
 
 fn is_prepare(command: &Command) -> bool {
@@ -68,11 +75,17 @@ fn commit_sends_one_command_per_partition_and_idle_table_none() {
     assert_eq!(world.command_faults().sent, 1);
     world.on(1, |app| async move {
         for number in 2..12 {
-            Plan::appending(number, &[0, 4]).run(app.table.clone(), None).await.unwrap();
+            Plan::appending(number, &[0, 4])
+                .run(app.table.clone(), None)
+                .await
+                .unwrap();
         }
     });
     let sent = world.command_faults().sent;
-    assert!((21..=24).contains(&sent), "{sent}: most resolutions are piggybacked on the next transaction");
+    assert!(
+        (21..=24).contains(&sent),
+        "{sent}: most resolutions are piggybacked on the next transaction"
+    );
 
     world.sim.run_for(10 * SECOND);
     assert_eq!(
@@ -91,17 +104,30 @@ fn commit_sends_one_command_per_partition_and_idle_table_none() {
 fn crash_at_each_step(backend: Backend) {
     let (mut world, mut expected) = (world(backend), Vec::new());
     let steps: [fn(&Command) -> bool; 4] = [is_prepare, is_commit, is_finish, is_settle];
-    let crashes = steps
-        .into_iter()
-        .flat_map(|step| [(step, CommandFault::CrashBefore), (step, CommandFault::CrashAfter)]);
+    let crashes = steps.into_iter().flat_map(|step| {
+        [
+            (step, CommandFault::CrashBefore),
+            (step, CommandFault::CrashAfter),
+        ]
+    });
     for (number, (step, crash)) in (0..).zip(crashes) {
         // Each host crashes twice, so the primary's leader crashes too.
-        let (victim, other) = (u64::from(number) % HOSTS + 1, u64::from(number + 1) % HOSTS + 1);
+        let (victim, other) = (
+            u64::from(number) % HOSTS + 1,
+            u64::from(number + 1) % HOSTS + 1,
+        );
         let name = world.on(other, |app| async move { app.table.name(key(0)) });
         let (plan, sent) = (Plan::appending(number, &PARTITION_KEYS), Some(name.clone()));
         inject_once(&world, crash, step);
-        world.sim.spawn(victim, move |app, _| plan.run(app.table, sent));
-        assert!(world.sim.run_until(5 * SECOND, |sim| sim.process(victim).is_none()), "{number}");
+        world
+            .sim
+            .spawn(victim, move |app, _| plan.run(app.table, sent));
+        assert!(
+            world
+                .sim
+                .run_until(5 * SECOND, |sim| sim.process(victim).is_none()),
+            "{number}"
+        );
         world.sim.kill(victim);
 
         let (before, has_committed) = (same_lists(&PARTITION_KEYS, &expected), number >= 3);
@@ -109,15 +135,27 @@ fn crash_at_each_step(backend: Backend) {
         let seen = world.read(other, PARTITION_KEYS).unwrap();
         assert_eq!(
             seen,
-            if has_committed { same_lists(&PARTITION_KEYS, &expected) } else { before.clone() },
+            if has_committed {
+                same_lists(&PARTITION_KEYS, &expected)
+            } else {
+                before.clone()
+            },
             "{number}"
         );
-        let again =
-            world.on(other, move |app| Plan::appending(number, &PARTITION_KEYS).run(app.table, Some(name)));
-        assert_eq!(again, Ok(before), "{number}: the retry returns the result of the run that committed");
+        let again = world.on(other, move |app| {
+            Plan::appending(number, &PARTITION_KEYS).run(app.table, Some(name))
+        });
+        assert_eq!(
+            again,
+            Ok(before),
+            "{number}: the retry returns the result of the run that committed"
+        );
         world.sim.start(victim);
         world.sim.run_for(2 * SECOND);
-        assert_eq!(world.read(victim, PARTITION_KEYS), Ok(same_lists(&PARTITION_KEYS, &expected)));
+        assert_eq!(
+            world.read(victim, PARTITION_KEYS),
+            Ok(same_lists(&PARTITION_KEYS, &expected))
+        );
     }
 }
 
@@ -138,18 +176,30 @@ pub(super) fn prepare_and_commit_after_abort_have_no_effect() {
         let late = world.command_faults().late.pop().unwrap();
         let reply = world.on(2, |app| async move { app.route.propose(late).await });
         assert_eq!(reply, Ok(Reply::Decided(Verdict::Aborted)));
-        assert!(PARTITION_KEYS.iter().all(|key| world.leftovers(2, *key).unwrap().locks.is_empty()));
+        assert!(
+            PARTITION_KEYS
+                .iter()
+                .all(|key| world.leftovers(2, *key).unwrap().locks.is_empty())
+        );
     }
-    assert_eq!(world.read(3, PARTITION_KEYS), Ok(same_lists(&PARTITION_KEYS, &[0, 1])));
+    assert_eq!(
+        world.read(3, PARTITION_KEYS),
+        Ok(same_lists(&PARTITION_KEYS, &[0, 1]))
+    );
 }
 
 /// Reproduces tidb#33641 and tikv#8589: one secondary gets no `Finish` for longer than `outcome_retention`.
 #[test]
 pub(super) fn acknowledged_commit_is_visible_in_every_partition() {
     let mut world = world(Backend::MultiPaxos);
-    let is_for_last_partition = |resolution: &Resolution| resolution.keys().iter().any(|it| **it == key(8));
+    let is_for_last_partition =
+        |resolution: &Resolution| resolution.keys().iter().any(|it| **it == key(8));
     let script = move |command: &Command| {
-        command.resolutions.iter().any(is_for_last_partition).then_some(CommandFault::Delay)
+        command
+            .resolutions
+            .iter()
+            .any(is_for_last_partition)
+            .then_some(CommandFault::Delay)
     };
     world.command_faults().script = Some(Box::new(script));
     append(&mut world, 1, 7, &PARTITION_KEYS).unwrap();
@@ -178,18 +228,25 @@ pub(super) fn clock_a_year_ahead_fails_only_its_own_transactions() {
                 "host {host} is not stopped: {refused:?}"
             );
         }
-        let read = world.on(host, |app| async move { app.table.read_at(app.table.now(), [key(0)]).await });
+        let read = world.on(host, |app| async move {
+            app.table.read_at(app.table.now(), [key(0)]).await
+        });
         assert!(matches!(read, Err(Error::ClockAhead(_))), "{read:?}");
         append(&mut world, host % HOSTS + 1, host as u32, &PARTITION_KEYS).unwrap();
 
         world.sim.set_wall(host, 0, None);
         append(&mut world, host, host as u32, &PARTITION_KEYS).unwrap();
-        let soon = HybridTime::at(LogTime(WALL_START.0 + (world.sim.now() + SECOND).as_millis() as u64));
+        let soon = HybridTime::at(LogTime(
+            WALL_START.0 + (world.sim.now() + SECOND).as_millis() as u64,
+        ));
         assert!((1..=HOSTS).all(|host| world.sim.app(host).unwrap().table.now() < soon));
         // Members poll each other's clocks every few seconds. Before the next poll, 2 wrong readings would form a majority.
         world.sim.run_for(20 * SECOND);
     }
-    assert_eq!(world.read(1, PARTITION_KEYS), Ok(same_lists(&PARTITION_KEYS, &[1, 1, 2, 2, 3, 3, 4, 4])));
+    assert_eq!(
+        world.read(1, PARTITION_KEYS),
+        Ok(same_lists(&PARTITION_KEYS, &[1, 1, 2, 2, 3, 3, 4, 4]))
+    );
 }
 
 #[test]
@@ -199,7 +256,9 @@ fn clock_a_year_behind_catches_up() {
     world.sim.run_for(8 * SECOND);
     world.sim.set_wall(1, -YEAR_MS, None);
     // The transaction reads nothing, so the host learns the time only when its name is rejected as expired.
-    let written = world.on(1, |app| async move { app.table.transact(async |t| t.delete(key(0))).await });
+    let written = world.on(1, |app| async move {
+        app.table.transact(async |t| t.delete(key(0))).await
+    });
     assert_eq!(written, Ok(()));
     assert!(world.sim.app(1).unwrap().table.now().wall() > WALL_START);
 }
@@ -213,8 +272,14 @@ fn isolated_replica_serves_closed_timestamp() {
     world.sim.run_for(SECOND / 2);
     let map = world.sim.app(1).unwrap().partitions.unwrap().map();
     (1..=HOSTS).for_each(|host| world.sim.isolate(host));
-    for host in map.placement(map.group_of(&key(0)).unwrap()).unwrap().hosts() {
-        let view = world.on(host.0, move |app| async move { app.table.read_at(timestamp, [key(0)]).await });
+    for host in map
+        .placement(map.group_of(&key(0)).unwrap())
+        .unwrap()
+        .hosts()
+    {
+        let view = world.on(host.0, move |app| async move {
+            app.table.read_at(timestamp, [key(0)]).await
+        });
         assert_eq!(lists(&view.unwrap(), [0]), same_lists(&[0], &[1]));
     }
     assert!(
@@ -224,7 +289,9 @@ fn isolated_replica_serves_closed_timestamp() {
 
     world.sim.heal();
     world.sim.run_for(8 * SECOND);
-    let view = world.on(1, move |app| async move { app.table.read_at(timestamp, [key(0)]).await });
+    let view = world.on(1, move |app| async move {
+        app.table.read_at(timestamp, [key(0)]).await
+    });
     assert!(matches!(view, Err(Error::Collected { .. })), "{view:?}");
 }
 
@@ -239,51 +306,91 @@ pub(super) fn outcome_is_available_on_any_host_until_name_expires() {
     );
     world.sim.run_for(SECOND / 10);
 
-    world.command_faults().script =
-        Some(Box::new(|command| (!is_prepare(command)).then_some(CommandFault::LoseResponse)));
-    let Err(Failure::Table(Error::OutcomeUnknown { name })) = append(&mut world, 1, 2, &[0, 4]) else {
+    world.command_faults().script = Some(Box::new(|command| {
+        (!is_prepare(command)).then_some(CommandFault::LoseResponse)
+    }));
+    let Err(Failure::Table(Error::OutcomeUnknown { name })) = append(&mut world, 1, 2, &[0, 4])
+    else {
         panic!()
     };
     world.command_faults().script = None;
-    let outcome =
-        |world: &mut World, name| world.on(2, |app| async move { app.table.outcome::<Lists>(&name).await });
-    assert_eq!(outcome(&mut world, name.clone()), Ok(Some(same_lists(&[0, 4], &[1]))));
+    let outcome = |world: &mut World, name| {
+        world.on(
+            2,
+            |app| async move { app.table.outcome::<Lists>(&name).await },
+        )
+    };
+    assert_eq!(
+        outcome(&mut world, name.clone()),
+        Ok(Some(same_lists(&[0, 4], &[1])))
+    );
 
     let unused = world.sim.app(3).unwrap().table.name(key(0));
     assert_eq!(outcome(&mut world, unused.clone()), Ok(None));
-    let withdrawn = Err(Failure::Table(Error::Withdrawn { name: unused.clone() }));
-    assert_eq!(world.on(3, |app| Plan::appending(3, &[0]).run(app.table, Some(unused))), withdrawn);
+    let withdrawn = Err(Failure::Table(Error::Withdrawn {
+        name: unused.clone(),
+    }));
+    assert_eq!(
+        world.on(3, |app| Plan::appending(3, &[0])
+            .run(app.table, Some(unused))),
+        withdrawn
+    );
 
     world.sim.run_for(SECOND);
-    assert_eq!(outcome(&mut world, name.clone()), Err(Error::Forgotten { name: name.clone() }));
+    assert_eq!(
+        outcome(&mut world, name.clone()),
+        Err(Error::Forgotten { name: name.clone() })
+    );
     let forgotten = Err(Failure::Table(Error::Forgotten { name: name.clone() }));
-    assert_eq!(world.on(3, |app| Plan::appending(2, &[0, 4]).run(app.table, Some(name))), forgotten);
+    assert_eq!(
+        world.on(3, |app| Plan::appending(2, &[0, 4])
+            .run(app.table, Some(name))),
+        forgotten
+    );
     assert_eq!(world.read(4, [0, 4]), Ok(same_lists(&[0, 4], &[1, 2])));
 }
 
 #[test]
 fn clock_bound_wait_tolerates_skew_and_fails_without_bound() {
-    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(Backend::Raft, 1) });
+    let mut world = World::new(Scenario {
+        is_bounded: true,
+        ..Scenario::new(Backend::Raft, 1)
+    });
     let (bound, skew) = (Some(BOUND * 10), BOUND.as_millis() as i64 * 10);
     world.sim.set_wall(1, skew, bound);
     world.sim.set_wall(2, -skew, bound);
     append(&mut world, 1, 1, &PARTITION_KEYS).unwrap();
-    assert_eq!(world.read(2, PARTITION_KEYS), Ok(same_lists(&PARTITION_KEYS, &[1])));
+    assert_eq!(
+        world.read(2, PARTITION_KEYS),
+        Ok(same_lists(&PARTITION_KEYS, &[1]))
+    );
     world.sim.set_wall(2, 0, None);
-    assert_eq!(append(&mut world, 2, 2, &PARTITION_KEYS), Err(Error::NoClockBound.into()));
+    assert_eq!(
+        append(&mut world, 2, 2, &PARTITION_KEYS),
+        Err(Error::NoClockBound.into())
+    );
     assert_eq!(world.read(2, PARTITION_KEYS), Err(Error::NoClockBound));
 }
 
 #[test]
 fn clocks_beyond_bound_violate_only_real_time_order() {
-    let mut world = World::new(Scenario { is_bounded: true, ..Scenario::new(Backend::Model, 1) });
+    let mut world = World::new(Scenario {
+        is_bounded: true,
+        ..Scenario::new(Backend::Model, 1)
+    });
     world.sim.set_wall(1, 200, Some(BOUND));
     world.sim.set_wall(2, -200, Some(BOUND));
     world.start_clients(8);
     world.sim.run_for(2 * SECOND);
     // The properties are checked in order, so all properties before these 2 hold.
     let verdict = world.finish_and_check();
-    assert!(matches!(verdict, Err(Violation(Property::Fresh | Property::RealTime, _))), "{verdict:?}");
+    assert!(
+        matches!(
+            verdict,
+            Err(Violation(Property::Fresh | Property::RealTime, _))
+        ),
+        "{verdict:?}"
+    );
 }
 
 #[test]
@@ -304,18 +411,29 @@ fn transaction_reads_own_writes_and_error_writes_nothing() {
             Err::<(), _>(Failure::Refusal(Lists::new()))
         });
         assert_eq!(refused.await, Err(Failure::Refusal(Lists::new())));
-        (app.table.read(["a", "z", "gone"]).await.unwrap(), runs.into_inner())
+        (
+            app.table.read(["a", "z", "gone"]).await.unwrap(),
+            runs.into_inner(),
+        )
     });
-    assert_eq!((view.get("a"), view.get("z"), runs), (Ok(Some(1_u32)), Ok(Some("one".to_owned())), 1));
+    assert_eq!(
+        (view.get("a"), view.get("z"), runs),
+        (Ok(Some(1_u32)), Ok(Some("one".to_owned())), 1)
+    );
     assert_eq!(view.get::<u32>("gone"), Ok(None));
     assert!(matches!(view.get::<u32>("z"), Err(Error::Encoding { .. })));
-    assert!(matches!(view.get::<u32>("unread"), Err(Error::Refused { .. })));
+    assert!(matches!(
+        view.get::<u32>("unread"),
+        Err(Error::Refused { .. })
+    ));
 }
 
 #[test]
 fn repeated_get_in_any_key_order_returns_own_value() {
     let seen = world(Backend::Raft).on(1, |app| async move {
-        app.table.transact(async |t| (0..9_u8).try_for_each(|key| t.put([key], key))).await?;
+        app.table
+            .transact(async |t| (0..9_u8).try_for_each(|key| t.put([key], key)))
+            .await?;
         let work = app.table.transact(async |t| {
             t.put([4], 40_u8)?;
             let mut seen = Vec::new();
@@ -344,7 +462,15 @@ fn transaction_over_limit_with_ignored_error_writes_nothing() {
         assert!(matches!(ended, Err(Error::TooLarge { .. })), "{ended:?}");
     }
     assert_eq!(world.command_faults().sent, 0);
-    assert_eq!(world.read(1, 0..KEYS).unwrap().into_values().flatten().count(), 0);
+    assert_eq!(
+        world
+            .read(1, 0..KEYS)
+            .unwrap()
+            .into_values()
+            .flatten()
+            .count(),
+        0
+    );
 }
 
 /// A result that fails to encode if it holds `true`.
@@ -353,7 +479,11 @@ struct Unencodable(bool);
 
 impl serde::Serialize for Unencodable {
     fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        if self.0 { Err(serde::ser::Error::custom("cannot be encoded")) } else { to.serialize_bool(false) }
+        if self.0 {
+            Err(serde::ser::Error::custom("cannot be encoded"))
+        } else {
+            to.serialize_bool(false)
+        }
     }
 }
 
@@ -370,7 +500,10 @@ pub(super) fn named_transaction_too_large_or_unencodable_withdraws_name() {
         |_| Ok((Unencodable(true), Vec::new())),
     ];
     let mut world = world(Backend::Model);
-    for (flaw, arrives_during) in flaws.into_iter().flat_map(|flaw| [(flaw, false), (flaw, true)]) {
+    for (flaw, arrives_during) in flaws
+        .into_iter()
+        .flat_map(|flaw| [(flaw, false), (flaw, true)])
+    {
         let name = world.sim.app(1).unwrap().table.name("a");
         let (sent, delayed_commit) = (name.clone(), Arc::new(Mutex::new(None)));
         let captured = delayed_commit.clone();
@@ -380,7 +513,9 @@ pub(super) fn named_transaction_too_large_or_unencodable_withdraws_name() {
                 .map(|()| CommandFault::CrashBefore)
         }));
         world.sim.spawn(1, async move |app, _| {
-            app.table.transact_as(&sent, async |t| t.put("a", ()).map(|()| FINE)).await
+            app.table
+                .transact_as(&sent, async |t| t.put("a", ()).map(|()| FINE))
+                .await
         });
         assert!(world.sim.run_until(SECOND, |sim| sim.process(1).is_none()));
         world.sim.start(1);
@@ -394,12 +529,18 @@ pub(super) fn named_transaction_too_large_or_unencodable_withdraws_name() {
                 }
                 flaw(t)
             };
-            (app.table.transact_as(&name, work).await, app.route.propose(late).await)
+            (
+                app.table.transact_as(&name, work).await,
+                app.route.propose(late).await,
+            )
         });
         if arrives_during {
             assert_eq!(ended, Ok(FINE));
         } else {
-            assert!(matches!(ended, Err(Error::TooLarge { .. } | Error::Encoding { .. })), "{ended:?}");
+            assert!(
+                matches!(ended, Err(Error::TooLarge { .. } | Error::Encoding { .. })),
+                "{ended:?}"
+            );
             assert_eq!(reply, Ok(Reply::Decided(Verdict::Withdrawn)));
         }
     }
@@ -411,9 +552,14 @@ fn start_conflicting_options_fails() {
     let process = world.sim.process(1).unwrap();
     let refusal = |config| {
         let route = Box::new(world.model.route(&process));
-        Table::start(route, Arc::new(process.clock()), config).unwrap_err().to_string()
+        Table::start(route, Arc::new(process.clock()), config)
+            .unwrap_err()
+            .to_string()
     };
     assert!(refusal(TableConfig::default().lock_timeout(10 * SECOND)).contains("lock_timeout"));
-    assert!(refusal(TableConfig::default().outcome_retention(10 * SECOND)).contains("outcome_retention"));
+    assert!(
+        refusal(TableConfig::default().outcome_retention(10 * SECOND))
+            .contains("outcome_retention")
+    );
     assert!(refusal(TableConfig::default()).contains("tokio runtime"));
 }

@@ -20,11 +20,19 @@ const ABSENT: u64 = 4;
 /// Returns a world whose idle partition has a single write. A longer log would be replaced by a snapshot instead of being copied.
 fn busy_world() -> World {
     let mut world = World::new(Scenario::new(Backend::Raft, 0));
-    world.on(HOST, async |app| app.partitions.unwrap().split(IDLE_KEY).await).unwrap();
+    world
+        .on(HOST, async |app| {
+            app.partitions.unwrap().split(IDLE_KEY).await
+        })
+        .unwrap();
     world.sim.crash(ABSENT);
     world.start_clients(u64::MAX);
     world.sim.run_for(6 * SECOND);
-    world.on(HOST, async |app| app.table.transact(async |t| t.put(IDLE_KEY, 7_u8)).await).unwrap();
+    world
+        .on(HOST, async |app| {
+            app.table.transact(async |t| t.put(IDLE_KEY, 7_u8)).await
+        })
+        .unwrap();
     world
 }
 
@@ -38,7 +46,11 @@ fn find_rotation() -> Option<(usize, u64)> {
             let _ = reader.send(());
         }
     });
-    let oldest = || disk.names("/logs").into_iter().find(|name| name.strip_suffix(".wal").is_some());
+    let oldest = || {
+        disk.names("/logs")
+            .into_iter()
+            .find(|name| name.strip_suffix(".wal").is_some())
+    };
     (0..30_000).find_map(|steps| {
         let (before, began) = (oldest(), disk.counts().operations);
         world.sim.run_for(STEP);
@@ -66,7 +78,13 @@ fn power_loss_during_segment_rotation_keeps_properties() {
         world.sim.start(ABSENT);
         world.sim.run_for(6 * SECOND);
         let view = world.on(HOST, async |app| app.table.read([IDLE_KEY]).await);
-        assert_eq!(view.unwrap().get(IDLE_KEY), Ok(Some(7_u8)), "operation {operation}");
-        world.finish_and_check().unwrap_or_else(|violation| panic!("operation {operation}: {violation:?}"));
+        assert_eq!(
+            view.unwrap().get(IDLE_KEY),
+            Ok(Some(7_u8)),
+            "operation {operation}"
+        );
+        world
+            .finish_and_check()
+            .unwrap_or_else(|violation| panic!("operation {operation}: {violation:?}"));
     }
 }

@@ -13,24 +13,50 @@ use crate::route::Freshness;
 /// Leaves `count` locks in the partition of key 0, as a crashed coordinator would. Returns the newest holder.
 fn abandon(world: &mut World, primary: u8, count: usize) -> Attempt {
     world.on(1, async move |app| {
-        let attempts: Vec<_> =
-            (0..count).map(|_| Attempt { name: app.table.name(key(primary)), number: 1 }).collect();
+        let attempts: Vec<_> = (0..count)
+            .map(|_| Attempt {
+                name: app.table.name(key(primary)),
+                number: 1,
+            })
+            .collect();
         let prepare = |attempt: &Attempt| {
             let key = Bytes::from([&key(0)[..], &attempt.name.nonce.to_le_bytes()].concat());
-            let accesses = vec![Access { key, read: None, write: None }];
-            let step = Step::Prepare { attempt: attempt.clone(), after: attempt.name.created_at, accesses };
+            let accesses = vec![Access {
+                key,
+                read: None,
+                write: None,
+            }];
+            let step = Step::Prepare {
+                attempt: attempt.clone(),
+                after: attempt.name.created_at,
+                accesses,
+            };
             let limits = Scenario::new(Backend::Model, 0).config().limits();
-            app.route.propose(Command { limits, resolutions: Vec::new(), step })
+            app.route.propose(Command {
+                limits,
+                resolutions: Vec::new(),
+                step,
+            })
         };
         let replies = join_all(attempts.iter().map(prepare)).await;
-        assert!(replies.iter().all(|reply| matches!(reply, Ok(Reply::Prepared(_)))), "{replies:?}");
+        assert!(
+            replies
+                .iter()
+                .all(|reply| matches!(reply, Ok(Reply::Prepared(_)))),
+            "{replies:?}"
+        );
         attempts.into_iter().max().unwrap()
     })
 }
 
 fn locks_after(world: &mut World, after: Attempt) -> usize {
-    let query = Query::MoreLeftovers { key: key(0).to_vec().into(), after };
-    match world.on(1, async move |app| app.route.query(query, Freshness::Linearizable).await) {
+    let query = Query::MoreLeftovers {
+        key: key(0).to_vec().into(),
+        after,
+    };
+    match world.on(1, async move |app| {
+        app.route.query(query, Freshness::Linearizable).await
+    }) {
         Ok(Answer::Leftovers(leftovers)) => leftovers.locks.len(),
         other => panic!("{other:?}"),
     }
@@ -38,7 +64,10 @@ fn locks_after(world: &mut World, after: Attempt) -> usize {
 
 #[test]
 pub(super) fn sweeper_dead_primary_delays_only_its_own_locks() {
-    let (mut world, lock_timeout) = (world(Backend::Model), Scenario::new(Backend::Model, 0).time_unit());
+    let (mut world, lock_timeout) = (
+        world(Backend::Model),
+        Scenario::new(Backend::Model, 0).time_unit(),
+    );
     world.model.set_silent(&key(4), true);
     let newest = abandon(&mut world, 4, LEFTOVERS_MAX + 2);
     // Repeats at different points of the sweeper's wait for the unavailable primary.

@@ -55,14 +55,29 @@ impl SimulatedTurnHost {
     }
 
     async fn exchange(&self, request: TurnRequest) -> Result<TurnResponse, Error> {
-        let (process, host, fault) = (self.route.process.clone(), self.host.clone(), self.choose_fault());
+        let (process, host, fault) = (
+            self.route.process.clone(),
+            self.host.clone(),
+            self.choose_fault(),
+        );
         let mechanism = match (&request.action, fault) {
             (TurnAction::Commit { .. }, None) => Some(Mechanism::HostedCommit),
-            (TurnAction::Commit { .. }, Some(RequestFault::LoseResponse)) => Some(Mechanism::SilentTurnHost),
+            (TurnAction::Commit { .. }, Some(RequestFault::LoseResponse)) => {
+                Some(Mechanism::SilentTurnHost)
+            }
             _ => None,
         };
-        self.route.command_faults.lock().unwrap().mechanisms.extend(mechanism);
-        let delay = if fault == Some(RequestFault::Delay) { self.random_delay() } else { LATENCY };
+        self.route
+            .command_faults
+            .lock()
+            .unwrap()
+            .mechanisms
+            .extend(mechanism);
+        let delay = if fault == Some(RequestFault::Delay) {
+            self.random_delay()
+        } else {
+            LATENCY
+        };
         // A host continues a request whose caller has stopped waiting.
         let start = || {
             tokio::spawn(async move {
@@ -77,7 +92,11 @@ impl SimulatedTurnHost {
                 Ok(response) => return Ok(response),
                 Err(_) => pending().await,
             },
-            Some(RequestFault::Refuse) => return Err(Error::Unavailable { reason: "refused".into() }),
+            Some(RequestFault::Refuse) => {
+                return Err(Error::Unavailable {
+                    reason: "refused".into(),
+                });
+            }
             Some(RequestFault::LoseRequest) => {}
             Some(RequestFault::Interrupt) => {
                 let task = start();
@@ -87,15 +106,30 @@ impl SimulatedTurnHost {
             Some(RequestFault::LoseResponse) => drop(start().await),
             Some(RequestFault::Delay) => drop(start()),
         }
-        Err(Error::OutcomeUnknown { reason: format!("{fault:?}") })
+        Err(Error::OutcomeUnknown {
+            reason: format!("{fault:?}"),
+        })
     }
 }
 
 impl TurnHost for SimulatedTurnHost {
-    fn request(&self, request: TurnRequest, deadline: Time) -> BoxFuture<'_, Result<TurnResponse, Error>> {
+    fn request(
+        &self,
+        request: TurnRequest,
+        deadline: Time,
+    ) -> BoxFuture<'_, Result<TurnResponse, Error>> {
         async move {
-            let response = within(&self.route.process.clock(), deadline, self.exchange(request)).await;
-            response.unwrap_or_else(|| Err(Error::OutcomeUnknown { reason: "timeout".into() }))
+            let response = within(
+                &self.route.process.clock(),
+                deadline,
+                self.exchange(request),
+            )
+            .await;
+            response.unwrap_or_else(|| {
+                Err(Error::OutcomeUnknown {
+                    reason: "timeout".into(),
+                })
+            })
         }
         .boxed()
     }

@@ -87,7 +87,9 @@ impl HostProgram for App {
     type State = Tablet;
 
     fn partitions(&self) -> &Partitions<Tablet> {
-        self.partitions.as_ref().expect("the nemesis does not run on the model")
+        self.partitions
+            .as_ref()
+            .expect("the nemesis does not run on the model")
     }
 
     fn quiescent_groups(&self) -> usize {
@@ -112,7 +114,11 @@ pub(super) struct World {
     random: Random,
 }
 
-type Opened = (Arc<dyn Route>, Option<Partitions<Tablet>>, Option<Host<(), ()>>);
+type Opened = (
+    Arc<dyn Route>,
+    Option<Partitions<Tablet>>,
+    Option<Host<(), ()>>,
+);
 
 async fn open<E: Engine>(
     boot: Boot<SharedFileLog>,
@@ -120,13 +126,24 @@ async fn open<E: Engine>(
     is_hashed: bool,
 ) -> Result<Opened, BootError> {
     // Snapshots are frequent, so that tablets with locks and decisions are restored from them.
-    let config = NodeConfig::default().snapshot_every_entries(40).keep_bytes(1 << 10);
-    let host = fault_state.start_host::<E, _>(boot, config, |storage| storage).await?;
+    let config = NodeConfig::default()
+        .snapshot_every_entries(40)
+        .keep_bytes(1 << 10);
+    let host = fault_state
+        .start_host::<E, _>(boot, config, |storage| storage)
+        .await?;
     let builder = Partitions::<Tablet>::open(&host).hosts(1..=HOSTS).copies(3);
-    let builder =
-        if is_hashed { builder.by_hash(4) } else { builder.by_range(CUTS.map(|cut| key(cut).to_vec())) };
+    let builder = if is_hashed {
+        builder.by_hash(4)
+    } else {
+        builder.by_range(CUTS.map(|cut| key(cut).to_vec()))
+    };
     let partitions = builder.start()?;
-    Ok((Arc::new(Router::new(partitions.clone())), Some(partitions), Some(host.erased())))
+    Ok((
+        Arc::new(Router::new(partitions.clone())),
+        Some(partitions),
+        Some(host.erased()),
+    ))
 }
 
 impl Scenario {
@@ -145,12 +162,21 @@ impl Scenario {
 
     /// Returns the unit of all durations in a run. It is shorter on the model, which has no elections.
     pub(super) fn time_unit(self) -> Duration {
-        Duration::from_millis(if self.backend == Backend::Model { 50 } else { 500 })
+        Duration::from_millis(if self.backend == Backend::Model {
+            50
+        } else {
+            500
+        })
     }
 
     pub(super) fn config(self) -> TableConfig {
-        let (config, retention) = (TableConfig::default(), self.time_unit() * self.retention_factor);
-        let bytes_max = self.retention_bytes_max.unwrap_or(config.host_retention_bytes_max);
+        let (config, retention) = (
+            TableConfig::default(),
+            self.time_unit() * self.retention_factor,
+        );
+        let bytes_max = self
+            .retention_bytes_max
+            .unwrap_or(config.host_retention_bytes_max);
         config
             .lock_timeout(self.time_unit())
             .request_deadline(self.time_unit() * 8)
@@ -184,7 +210,12 @@ impl World {
         shared_state.lock().unwrap().is_over = true;
         CUTS.iter().for_each(|cut| model.split(&key(*cut)));
         let fault_state = FaultState::default();
-        let shared = (model.clone(), command_faults.clone(), shared_state.clone(), fault_state.clone());
+        let shared = (
+            model.clone(),
+            command_faults.clone(),
+            shared_state.clone(),
+            fault_state.clone(),
+        );
         let mut disks = Vec::new();
         let files = |seed| {
             let files = Files::new(seed);
@@ -198,7 +229,9 @@ impl World {
                 let (route, partitions, host): Opened = match scenario.backend {
                     Backend::Model => (Arc::new(model.route(&process)), None, None),
                     Backend::Raft => open::<Raft>(boot, &fault_state, scenario.is_hashed).await?,
-                    Backend::MultiPaxos => open::<MultiPaxos>(boot, &fault_state, scenario.is_hashed).await?,
+                    Backend::MultiPaxos => {
+                        open::<MultiPaxos>(boot, &fault_state, scenario.is_hashed).await?
+                    }
                 };
                 let random = Arc::new(Mutex::new(process.random("mischief")));
                 let faulty_route = FaultyRoute {
@@ -210,13 +243,23 @@ impl World {
                 };
                 tokio::spawn(faulty_route.clone().deliver_late(scenario.time_unit() * 2));
                 let config = scenario.config().seed(Some(process.random("table").next()));
-                let mut table =
-                    Table::start(Box::new(faulty_route.clone()), Arc::new(process.clock()), config)?;
+                let mut table = Table::start(
+                    Box::new(faulty_route.clone()),
+                    Arc::new(process.clock()),
+                    config,
+                )?;
                 if process.id().0 > HOSTS - scenario.remote_tables {
-                    table = faulty_route.remote_table(&table, process.random("remote table").next());
+                    table =
+                        faulty_route.remote_table(&table, process.random("remote table").next());
                 }
                 spawn_clients(&table, &process, &shared_state, &fault_state, scenario);
-                Ok(App { table, route, faulty_route, partitions, host })
+                Ok(App {
+                    table,
+                    route,
+                    faulty_route,
+                    partitions,
+                    host,
+                })
             }
         });
         let mut world = Self {
@@ -254,15 +297,24 @@ impl World {
             .unwrap_or_else(|| self.sim.fail(format!("host {host} is down")))
     }
 
-    pub(super) fn read(&mut self, host: u64, keys: impl IntoIterator<Item = Key>) -> Result<Lists, Error> {
+    pub(super) fn read(
+        &mut self,
+        host: u64,
+        keys: impl IntoIterator<Item = Key>,
+    ) -> Result<Lists, Error> {
         let keys: Vec<Key> = keys.into_iter().collect();
-        self.on(host, |app| async move { Ok(read_lists(&app.table, &keys, None).await?.0) })
+        self.on(host, |app| async move {
+            Ok(read_lists(&app.table, &keys, None).await?.0)
+        })
     }
 
     /// Returns the status of each partition of the model.
     pub(super) fn statuses(&self) -> Vec<TabletStatus> {
         let now = self.sim.app(1).unwrap().table.now().wall();
-        let status = |tablet: Tablet| match tablet.query(Query::Usage { key: bytes::Bytes::new(), now }) {
+        let status = |tablet: Tablet| match tablet.query(Query::Usage {
+            key: bytes::Bytes::new(),
+            now,
+        }) {
             Answer::Usage(usage) => usage.status,
             other => panic!("{other:?}"),
         };
@@ -276,7 +328,9 @@ impl World {
 
     fn leftovers_at(&mut self, host: u64, key: Vec<u8>) -> Option<Leftovers> {
         let query = Query::Leftovers(key.into());
-        match self.on(host, |app| async move { app.route.query(query, Freshness::Linearizable).await }) {
+        match self.on(host, |app| async move {
+            app.route.query(query, Freshness::Linearizable).await
+        }) {
             Ok(Answer::Leftovers(leftovers)) => Some(leftovers),
             _ => None,
         }
@@ -286,10 +340,17 @@ impl World {
     pub(super) fn start_clients(&mut self, faults_one_in: u64) {
         self.shared_state.lock().unwrap().is_over = false;
         self.command_faults().one_in = faults_one_in;
-        self.command_faults().crashes_one_in = if self.scenario.backend == Backend::Model { 12 } else { 20 };
+        self.command_faults().crashes_one_in = if self.scenario.backend == Backend::Model {
+            12
+        } else {
+            20
+        };
         for host in 1..=HOSTS {
-            let (shared_state, fault_state, scenario) =
-                (self.shared_state.clone(), self.fault_state.clone(), self.scenario);
+            let (shared_state, fault_state, scenario) = (
+                self.shared_state.clone(),
+                self.fault_state.clone(),
+                self.scenario,
+            );
             self.sim.spawn(host, move |app, process| async move {
                 spawn_clients(&app.table, &process, &shared_state, &fault_state, scenario);
             });
@@ -304,19 +365,28 @@ impl World {
             for _ in 0..units {
                 self.step_model();
                 report.bound_violations += usize::from(
-                    scenario.clocks_exceed_bound && maybe_exceed_bound(&mut self.sim, &mut self.random),
+                    scenario.clocks_exceed_bound
+                        && maybe_exceed_bound(&mut self.sim, &mut self.random),
                 );
             }
             return report;
         }
         let (random, command_faults) = (&mut self.random, &self.command_faults);
         let meanwhile = |sim: &mut Simulation<App>| {
-            let (at, host) = (random.pick(&split_keys()).unwrap().clone(), random.between(1, HOSTS));
+            let (at, host) = (
+                random.pick(&split_keys()).unwrap().clone(),
+                random.between(1, HOSTS),
+            );
             match random.below(8) {
-                0 | 1 => drop(sim.spawn(host, async move |app, _| app.partitions?.split(&at[..]).await.ok())),
-                2 => drop(sim.spawn(host, async move |app, _| move_some_replica(app.partitions?, &at).await)),
+                0 | 1 => drop(sim.spawn(host, async move |app, _| {
+                    app.partitions?.split(&at[..]).await.ok()
+                })),
+                2 => drop(sim.spawn(host, async move |app, _| {
+                    move_some_replica(app.partitions?, &at).await
+                })),
                 drawn if drawn == 3 || report.primaries_killed == 0 => {
-                    report.primaries_killed += usize::from(kill_primary_leader(sim, command_faults, random));
+                    report.primaries_killed +=
+                        usize::from(kill_primary_leader(sim, command_faults, random));
                 }
                 _ => {}
             }
@@ -333,15 +403,27 @@ impl World {
 
     fn step_model(&mut self) {
         let time_unit = self.scenario.time_unit();
-        self.sim.run_for(time_unit * self.random.below(2000) as u32 / 1000);
+        self.sim
+            .run_for(time_unit * self.random.below(2000) as u32 / 1000);
         // The seeds in `bugs.rs` depend on each of these draws.
-        let (at, _) = (self.random.pick(&split_keys()).unwrap().clone(), self.random.between(1, HOSTS));
+        let (at, _) = (
+            self.random.pick(&split_keys()).unwrap().clone(),
+            self.random.between(1, HOSTS),
+        );
         match self.random.below(12) {
             0..=1 => {
-                self.sim.inject(*self.random.pick(&[Fault::Kill, Fault::Pause, Fault::WallJump]).unwrap());
+                self.sim.inject(
+                    *self
+                        .random
+                        .pick(&[Fault::Kill, Fault::Pause, Fault::WallJump])
+                        .unwrap(),
+                );
             }
             2..=3 => self.model.split(&at),
-            4 => self.model.stall(&at, self.sim.now() + time_unit * self.random.below(16) as u32),
+            4 => self.model.stall(
+                &at,
+                self.sim.now() + time_unit * self.random.below(16) as u32,
+            ),
             _ => {}
         }
     }
@@ -351,14 +433,19 @@ impl World {
         let time_unit = self.scenario.time_unit();
         self.command_faults().one_in = 0;
         self.sim.stop_faults();
-        split_keys().iter().for_each(|key| self.model.stall(key, Duration::ZERO));
-        let (shared_state, commits) = (self.shared_state.clone(), |shared_state: &Mutex<ClientState>| {
-            shared_state.lock().unwrap().history.commits()
-        });
+        split_keys()
+            .iter()
+            .for_each(|key| self.model.stall(key, Duration::ZERO));
+        let (shared_state, commits) = (
+            self.shared_state.clone(),
+            |shared_state: &Mutex<ClientState>| shared_state.lock().unwrap().history.commits(),
+        );
         let before = commits(&shared_state);
         let timeout = time_unit * RECOVERY_UNITS_MAX;
         let recovers = self.run_until(timeout, |_| commits(&shared_state) >= before + 3);
-        require(recovers, Property::Recovers, || "nothing commits after the faults".into())?;
+        require(recovers, Property::Recovers, || {
+            "nothing commits after the faults".into()
+        })?;
 
         shared_state.lock().unwrap().is_over = true;
         self.sim.run_for(time_unit * 12);
@@ -369,14 +456,30 @@ impl World {
                 .map(|key| world.leftovers_at(1, key))
                 .find(|left| *left != Some(Leftovers::default()));
             let is_idle = |status: &TabletStatus| status.queued + status.held_bytes == 0;
-            left.is_none() && world.command_faults().late.is_empty() && world.statuses().iter().all(is_idle)
+            left.is_none()
+                && world.command_faults().late.is_empty()
+                && world.statuses().iter().all(is_idle)
         });
-        let last = self.read(1, 0..KEYS).map_err(|error| Violation(Property::Recovers, error.to_string()))?;
+        let last = self
+            .read(1, 0..KEYS)
+            .map_err(|error| Violation(Property::Recovers, error.to_string()))?;
         if self.scenario.clocks_exceed_bound {
-            shared_state.lock().unwrap().history.0.iter_mut().for_each(|operation| operation.began = None);
+            shared_state
+                .lock()
+                .unwrap()
+                .history
+                .0
+                .iter_mut()
+                .for_each(|operation| operation.began = None);
         }
-        shared_state.lock().unwrap().history.check(&last, self.scenario.is_bounded)?;
-        require(is_clean, Property::Recovers, || format!("this is left behind: {left:?}"))?;
+        shared_state
+            .lock()
+            .unwrap()
+            .history
+            .check(&last, self.scenario.is_bounded)?;
+        require(is_clean, Property::Recovers, || {
+            format!("this is left behind: {left:?}")
+        })?;
         check_progress(self, self.scenario)?;
         Ok(commits(&shared_state))
     }
@@ -384,9 +487,13 @@ impl World {
 
 /// Returns the keys at which partitions are split: the key of each list, and keys between the rows of the scanned lists.
 fn split_keys() -> Vec<Vec<u8>> {
-    let between_rows =
-        SCANNED.into_iter().flat_map(|list_key| [1, 3].map(|number| row_key(list_key, number, 0)));
-    (0..KEYS).map(|list_key| key(list_key).to_vec()).chain(between_rows).collect()
+    let between_rows = SCANNED
+        .into_iter()
+        .flat_map(|list_key| [1, 3].map(|number| row_key(list_key, number, 0)));
+    (0..KEYS)
+        .map(|list_key| key(list_key).to_vec())
+        .chain(between_rows)
+        .collect()
 }
 
 /// Recovery timeout in time units. A clock may have been ahead by the allowed 10 seconds, which are 200 units of the model.
@@ -403,12 +510,27 @@ fn spawn_clients(
         return;
     }
     for name in ["first client", "second client"] {
-        let (table, shared_state, fault_state, random) =
-            (table.clone(), shared_state.clone(), fault_state.clone(), process.random(name));
-        let pause_max =
-            if scenario.backend == Backend::Model { scenario.time_unit() } else { scenario.time_unit() * 2 };
+        let (table, shared_state, fault_state, random) = (
+            table.clone(),
+            shared_state.clone(),
+            fault_state.clone(),
+            process.random(name),
+        );
+        let pause_max = if scenario.backend == Backend::Model {
+            scenario.time_unit()
+        } else {
+            scenario.time_unit() * 2
+        };
         tokio::spawn(
-            Client { table, process: process.clone(), shared_state, fault_state, random, pause_max }.run(),
+            Client {
+                table,
+                process: process.clone(),
+                shared_state,
+                fault_state,
+                random,
+                pause_max,
+            }
+            .run(),
         );
     }
 }
@@ -419,7 +541,10 @@ async fn move_some_replica(partitions: Partitions<Tablet>, key: &[u8]) -> Option
     let group = map.group_of(key)?;
     let members = map.placement(group)?.hosts();
     let to = map.hosts().find(|host| !members.contains(host))?;
-    partitions.move_replica(group, members[usize::from(key[0]) % members.len()], to).await.ok()
+    partitions
+        .move_replica(group, members[usize::from(key[0]) % members.len()], to)
+        .await
+        .ok()
 }
 
 /// Kills the leader of a transaction's primary just after a `Prepare` or `Commit` was sent. Returns false if there was no such leader.
@@ -429,13 +554,24 @@ fn kill_primary_leader(
     random: &mut Random,
 ) -> bool {
     command_faults.lock().unwrap().last_primary = None;
-    sim.run_until(Duration::from_millis(500), |_| command_faults.lock().unwrap().last_primary.is_some());
-    let Some(primary) = command_faults.lock().unwrap().last_primary.take() else { return false };
+    sim.run_until(Duration::from_millis(500), |_| {
+        command_faults.lock().unwrap().last_primary.is_some()
+    });
+    let Some(primary) = command_faults.lock().unwrap().last_primary.take() else {
+        return false;
+    };
     sim.run_for(Duration::from_micros(random.below(5_000)));
     let leads = |host: &NodeId| {
-        sim.app(*host).is_some_and(|app| app.partitions().led().iter().any(|span| span.contains(&primary)))
+        sim.app(*host).is_some_and(|app| {
+            app.partitions()
+                .led()
+                .iter()
+                .any(|span| span.contains(&primary))
+        })
     };
-    let Some(leader) = sim.nodes().into_iter().find(leads) else { return false };
+    let Some(leader) = sim.nodes().into_iter().find(leads) else {
+        return false;
+    };
     sim.restart(leader);
     true
 }
@@ -448,7 +584,11 @@ fn maybe_exceed_bound(sim: &mut Simulation<App>, random: &mut Random) -> bool {
             (BOUND.as_millis() as u64 + 1 + (random.below(2_000) >> random.below(6))).cast_signed();
         sim.set_wall(
             random.between(1, HOSTS),
-            if random.one_in(2) { error_ms } else { -error_ms },
+            if random.one_in(2) {
+                error_ms
+            } else {
+                -error_ms
+            },
             Some(BOUND),
         );
     }
@@ -462,5 +602,10 @@ pub(super) fn simulate(scenario: Scenario) -> Result<Report, Violation> {
     let report = world.run_with_faults(30);
     let command_faults = world.command_faults().injected.clone();
     let mechanisms = world.command_faults().mechanisms.clone();
-    Ok(Report { commits: world.finish_and_check()?, command_faults, mechanisms, ..report })
+    Ok(Report {
+        commits: world.finish_and_check()?,
+        command_faults,
+        mechanisms,
+        ..report
+    })
 }

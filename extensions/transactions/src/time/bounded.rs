@@ -47,13 +47,23 @@ impl BoundedClock {
     /// Wraps `clock`. `drift_ppm_max` is the maximum drift of the monotonic clock from true time, in parts per million, including the time
     /// service's own corrections.
     pub fn new(clock: impl Clock, drift_ppm_max: u32, error_max: Duration) -> Self {
-        Self { clock: Arc::new(clock), drift_ppm_max, error_max, report: Arc::default() }
+        Self {
+            clock: Arc::new(clock),
+            drift_ppm_max,
+            error_max,
+            report: Arc::default(),
+        }
     }
 
     /// Reports that the wall clock is now within `error` of the true time.
     pub fn report(&self, error: Duration) {
         let (before, wall, after) = (self.clock.now(), self.clock.wall(), self.clock.now());
-        *self.last_report() = Some(Report { before, after, wall, error });
+        *self.last_report() = Some(Report {
+            before,
+            after,
+            wall,
+            error,
+        });
     }
 
     /// Discards the last report. Call it when the time service loses synchronization.
@@ -82,12 +92,29 @@ impl Clock for BoundedClock {
         // A slow clock has counted less than the elapsed time, so its error is a larger fraction of its reading.
         let rate = 1_000_000_u32.checked_sub(self.drift_ppm_max)?;
         let drift = most.checked_mul(self.drift_ppm_max)?.checked_div(rate)?;
-        let error = report.error.checked_add(drift).filter(|error| *error <= self.error_max)?;
+        let error = report
+            .error
+            .checked_add(drift)
+            .filter(|error| *error <= self.error_max)?;
         // Wall clocks and durations are whole milliseconds here. An extra millisecond on each side covers the truncation.
         let error = millis(error).saturating_add(1);
-        let earliest = LogTime(report.wall.0.saturating_add(millis(least)).saturating_sub(error));
-        let latest = LogTime(report.wall.0.saturating_add(millis(most)).saturating_add(error));
-        (earliest..=latest).contains(&wall).then_some(WallInterval { earliest, latest })
+        let earliest = LogTime(
+            report
+                .wall
+                .0
+                .saturating_add(millis(least))
+                .saturating_sub(error),
+        );
+        let latest = LogTime(
+            report
+                .wall
+                .0
+                .saturating_add(millis(most))
+                .saturating_add(error),
+        );
+        (earliest..=latest)
+            .contains(&wall)
+            .then_some(WallInterval { earliest, latest })
     }
 
     fn timer(&self) -> Box<dyn Timer> {
@@ -97,6 +124,8 @@ impl Clock for BoundedClock {
 
 impl fmt::Debug for BoundedClock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("BoundedClock").field(&self.wall_bound()).finish()
+        f.debug_tuple("BoundedClock")
+            .field(&self.wall_bound())
+            .finish()
     }
 }

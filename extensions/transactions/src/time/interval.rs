@@ -23,7 +23,9 @@ impl IntervalClock {
 
     /// Returns the interval that contains the true time, or `None` if there is no bound or the bound ends before it begins.
     pub fn now(&self) -> Option<WallInterval> {
-        self.0.wall_bound().filter(|bound| bound.earliest <= bound.latest)
+        self.0
+            .wall_bound()
+            .filter(|bound| bound.earliest <= bound.latest)
     }
 
     /// Waits until `timestamp` is certainly in the past. From then on, [`WallInterval::latest`] exceeds `timestamp` on every clock

@@ -25,7 +25,11 @@ pub(crate) async fn sleep_until(clock: &dyn Clock, deadline: Time) {
 }
 
 /// Returns the output of `work`, or `None` if the deadline passes first.
-pub(crate) async fn within<T>(clock: &dyn Clock, deadline: Time, work: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn within<T>(
+    clock: &dyn Clock,
+    deadline: Time,
+    work: impl Future<Output = T>,
+) -> Option<T> {
     let (mut work, mut over) = (pin!(work), pin!(sleep_until(clock, deadline)));
     poll_fn(|cx| match work.as_mut().poll(cx) {
         Poll::Ready(done) => Poll::Ready(Some(done)),

@@ -50,7 +50,11 @@ impl Clock for ManualClock {
 
 impl Timer for ManualClock {
     fn poll_until(&mut self, _: &mut Context<'_>, deadline: Time) -> Poll<()> {
-        if self.now() >= deadline { Poll::Ready(()) } else { Poll::Pending }
+        if self.now() >= deadline {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 }
 
@@ -78,14 +82,23 @@ fn gossip(seed: u64, wall: impl Fn(u64, &mut Random) -> LogTime) -> Vec<(HybridT
 fn hybrid_clock_keeps_causal_order_and_stays_near_wall_clock() {
     for seed in 0..20 {
         let ticks = gossip(seed, |now, random| LogTime(now - 40 + random.below(81)));
-        assert!(ticks.iter().all(|(time, now)| time.wall().0.abs_diff(*now) <= 40), "seed {seed}");
+        assert!(
+            ticks
+                .iter()
+                .all(|(time, now)| time.wall().0.abs_diff(*now) <= 40),
+            "seed {seed}"
+        );
     }
 }
 
 #[test]
 fn hybrid_clock_without_wall_clock_is_lamport_clock() {
     let ticks = gossip(1, |_, _| LogTime::ZERO);
-    assert!(ticks.iter().all(|(time, _)| time.wall() == LogTime::ZERO && time.counter() <= 500));
+    assert!(
+        ticks
+            .iter()
+            .all(|(time, _)| time.wall() == LogTime::ZERO && time.counter() <= 500)
+    );
     // The converse does not hold: of 2 causally unrelated events, the later event may have the lower timestamp.
     assert!(ticks.windows(2).any(|pair| pair[1].0 < pair[0].0));
 }
@@ -94,8 +107,15 @@ fn hybrid_clock_without_wall_clock_is_lamport_clock() {
 fn hybrid_time_counter_overflow_carries() {
     let mut clock = HybridClock::default();
     let first = clock.tick(LogTime(NOON + 1));
-    assert_eq!((first.wall(), first.counter()), (LogTime(NOON + 1), 0), "no millisecond is lost");
-    let last = (0..u16::MAX).map(|_| clock.tick(LogTime(NOON))).last().unwrap();
+    assert_eq!(
+        (first.wall(), first.counter()),
+        (LogTime(NOON + 1), 0),
+        "no millisecond is lost"
+    );
+    let last = (0..u16::MAX)
+        .map(|_| clock.tick(LogTime(NOON)))
+        .last()
+        .unwrap();
     assert_eq!((last.wall(), last.counter()), (LogTime(NOON + 1), u16::MAX));
     assert_eq!(clock.tick(LogTime(NOON)), HybridTime::at(LogTime(NOON + 2)));
     assert!(HybridTime::at(LogTime(u64::MAX)) > last && HybridTime::MAX.next() == HybridTime::MAX);
@@ -106,10 +126,21 @@ fn observe_time_from_next_year_fails_without_effect() {
     let (mut clock, wall) = (HybridClock::default(), LogTime(NOON));
     let next_year = LogTime(NOON + YEAR.as_millis() as u64);
     let time = clock.peek(next_year);
-    assert_eq!(clock.observe(time, wall, AHEAD_MAX), Err(ClockAhead { time, by: YEAR }));
+    assert_eq!(
+        clock.observe(time, wall, AHEAD_MAX),
+        Err(ClockAhead { time, by: YEAR })
+    );
     assert_eq!(clock.tick(wall), HybridTime::at(wall));
-    assert!(clock.observe(HybridTime::at(LogTime(NOON + 10_001)), wall, AHEAD_MAX).is_err());
-    assert!(clock.observe(HybridTime::at(LogTime(NOON + 10_000)), wall, AHEAD_MAX).is_ok());
+    assert!(
+        clock
+            .observe(HybridTime::at(LogTime(NOON + 10_001)), wall, AHEAD_MAX)
+            .is_err()
+    );
+    assert!(
+        clock
+            .observe(HybridTime::at(LogTime(NOON + 10_000)), wall, AHEAD_MAX)
+            .is_ok()
+    );
 }
 
 #[test]
@@ -118,14 +149,19 @@ fn bounded_clock_under_drift_contains_true_time() {
     for _ in 0..2000 {
         let (manual, error_us) = (ManualClock::new(), random.below(5_000));
         let clock = BoundedClock::new(manual.clone(), 100_000, YEAR);
-        let (true_us, rate_permille) =
-            (NOON * 1000 + random.below(1000), [900, 1000, 1100][random.below(3) as usize]);
+        let (true_us, rate_permille) = (
+            NOON * 1000 + random.below(1000),
+            [900, 1000, 1100][random.below(3) as usize],
+        );
         let wall_us = [true_us - error_us, true_us + error_us][random.below(2) as usize];
         manual.set(Duration::ZERO, wall_us / 1000);
         clock.report(Duration::from_micros(error_us));
 
         let passed_us = random.below(3_000_000);
-        manual.set(Duration::from_nanos(passed_us * rate_permille), (wall_us + passed_us) / 1000);
+        manual.set(
+            Duration::from_nanos(passed_us * rate_permille),
+            (wall_us + passed_us) / 1000,
+        );
         let WallInterval { earliest, latest } = clock.wall_bound().unwrap();
         assert!((earliest..=latest).contains(&LogTime((true_us + passed_us) / 1000)));
         assert!(latest.millis_since(earliest) <= 2 * (error_us + passed_us / 8) / 1000 + 4);

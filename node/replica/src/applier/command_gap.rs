@@ -32,13 +32,24 @@ pub(super) fn get_commands_end(from: &mut Bytes, applied: Index) -> ChangePositi
 impl AnyApplier {
     /// Notes that a snapshot is taken now, so the log may soon be compacted up to the applied index.
     pub const fn note_snapshot(&mut self) {
-        self.snapshot_gap = CommandGap { from: self.commands_end, upto: self.applied };
+        self.snapshot_gap = CommandGap {
+            from: self.commands_end,
+            upto: self.applied,
+        };
     }
 
     /// Returns the position at which a change stream at `position` can continue without missing a command, if that position is later.
     pub fn skip_gap(&self, position: ChangePosition) -> Option<ChangePosition> {
-        let gaps = [CommandGap { from: self.commands_end, upto: self.applied }, self.snapshot_gap];
-        let gap = gaps.into_iter().find(|gap| gap.from <= position && position.index <= gap.upto)?;
+        let gaps = [
+            CommandGap {
+                from: self.commands_end,
+                upto: self.applied,
+            },
+            self.snapshot_gap,
+        ];
+        let gap = gaps
+            .into_iter()
+            .find(|gap| gap.from <= position && position.index <= gap.upto)?;
         Some(ChangePosition::after_entry(gap.upto))
     }
 }

@@ -37,12 +37,16 @@ impl AnyApplier {
     /// Calls `on_view` after the entry with `marker`, unless the caller has dropped `on_view` by then.
     pub fn expect_marker(&mut self, marker: Marker, on_view: Weak<OnView>) {
         // Without a quorum no entry is applied, so nothing else removes abandoned comparisons.
-        self.comparisons.retain(|comparison| comparison.on_view.strong_count() > 0);
+        self.comparisons
+            .retain(|comparison| comparison.on_view.strong_count() > 0);
         self.comparisons.push(Comparison { marker, on_view });
     }
 
     pub(super) fn expected_markers(&self) -> Vec<Marker> {
-        self.comparisons.iter().map(|comparison| comparison.marker).collect()
+        self.comparisons
+            .iter()
+            .map(|comparison| comparison.marker)
+            .collect()
     }
 
     /// Takes the views for the markers in `entry`, which is the last applied entry.
@@ -50,7 +54,8 @@ impl AnyApplier {
         if self.comparisons.is_empty() {
             return;
         }
-        let is_over = |it: &mut Comparison| it.on_view.strong_count() == 0 || has_marker(entry, &it.marker);
+        let is_over =
+            |it: &mut Comparison| it.on_view.strong_count() == 0 || has_marker(entry, &it.marker);
         for comparison in self.comparisons.extract_if(.., is_over).collect::<Vec<_>>() {
             comparison.finish(|| Ok((entry.index, catch_panic(|| self.digest_view())?)));
         }

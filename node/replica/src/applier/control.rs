@@ -44,19 +44,33 @@ impl AnyApplier {
             Some(disk) => disk.database.next_timer(self.version.machine),
             None => self.machine.next_timer(self.version.machine),
         })?;
-        Ok(timer.map(|(due, command)| PendingTimer { due, command, last_fired: self.control.last_fired }))
+        Ok(timer.map(|(due, command)| PendingTimer {
+            due,
+            command,
+            last_fired: self.control.last_fired,
+        }))
     }
 
     /// Returns the announcement that `node` has to propose, if the log lacks its `labels` or the state machine lacks the members.
-    pub fn announcement(&self, node: NodeId, labels: &Labels) -> Result<Option<Announcement>, Failure> {
+    pub fn announcement(
+        &self,
+        node: NodeId,
+        labels: &Labels,
+    ) -> Result<Option<Announcement>, Failure> {
         if !self.version_with_origin().has_cluster_ids() || !self.membership.contains(node) {
             return Ok(None);
         }
         let is_needed = match self.control.labels.get(&node) {
             Some(announced) => announced != labels,
-            None => !labels.is_empty() || catch_panic(|| Ok(self.machine.wants_members(&self.members())))?,
+            None => {
+                !labels.is_empty()
+                    || catch_panic(|| Ok(self.machine.wants_members(&self.members())))?
+            }
         };
-        Ok(is_needed.then(|| Announcement { membership: self.membership.clone(), labels: labels.clone() }))
+        Ok(is_needed.then(|| Announcement {
+            membership: self.membership.clone(),
+            labels: labels.clone(),
+        }))
     }
 
     /// Returns whether the result of [`announcement`](Self::announcement) may have changed since the last call.
@@ -99,7 +113,8 @@ impl AnyApplier {
         if self.membership.members().next().is_none() {
             self.membership = announcement.membership;
         }
-        if !self.membership.contains(member) || self.control.labels.get(&member) == Some(&announcement.labels)
+        if !self.membership.contains(member)
+            || self.control.labels.get(&member) == Some(&announcement.labels)
         {
             return Ok(());
         }
@@ -113,14 +128,17 @@ impl AnyApplier {
         at: ApplyContext,
         transaction: &mut OpenTransaction<'_>,
     ) -> Result<(), Failure> {
-        self.control.labels.retain(|member, _| self.membership.contains(*member));
+        self.control
+            .labels
+            .retain(|member, _| self.membership.contains(*member));
         self.have_members_changed = true;
         if self.is_persisted(at.index) {
             return Ok(());
         }
         let members = self.members();
         let version = self.version.machine;
-        self.executor(transaction).pass_members(at, &members, version)
+        self.executor(transaction)
+            .pass_members(at, &members, version)
     }
 }
 
@@ -135,7 +153,10 @@ mod tests {
     #[test]
     fn control_state_matches_golden_bytes() {
         let labels = Labels::from([("a".to_owned(), "bc".to_owned())]);
-        let state = ControlState { last_fired: Index(5), labels: [(NodeId(2), labels)].into() };
+        let state = ControlState {
+            last_fired: Index(5),
+            labels: [(NodeId(2), labels)].into(),
+        };
         let mut expected =
             hex("0500000000000000 01000000 0200000000000000 01000000 01000000 61 02000000 6263");
         let mut out = BytesMut::new();

@@ -51,15 +51,24 @@ pub(crate) struct DiskState {
 
 impl fmt::Debug for DiskState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("DiskState").field("journal_records", &self.journal_records).finish_non_exhaustive()
+        f.debug_struct("DiskState")
+            .field("journal_records", &self.journal_records)
+            .finish_non_exhaustive()
     }
 }
 
 impl AnyApplier {
     /// Makes a new applier continue after the last entry in the database, if the state is on disk.
     pub(super) fn open_database(&mut self) -> Result<(), Failure> {
-        let Some(database) = self.machine.database() else { return Ok(()) };
-        let mut disk = DiskState { database, base_bytes: None, journal_records: 0, journal_bytes: 0 };
+        let Some(database) = self.machine.database() else {
+            return Ok(());
+        };
+        let mut disk = DiskState {
+            database,
+            base_bytes: None,
+            journal_records: 0,
+            journal_bytes: 0,
+        };
         catch_panic(|| self.load_records(&mut disk))?;
         self.sessions.start_journal();
         self.disk = Some(Box::new(disk));
@@ -73,7 +82,8 @@ impl AnyApplier {
 
     /// Returns the last index that the state machine holds on its own disk, if it persists its state.
     pub fn persisted_index(&self) -> Option<Index> {
-        self.persisted.or_else(|| self.disk.as_ref().map(|_| self.applied))
+        self.persisted
+            .or_else(|| self.disk.as_ref().map(|_| self.applied))
     }
 
     /// Fails if the database holds the initial state of another log than the log whose newest snapshot has the index `snapshot`.
@@ -90,7 +100,9 @@ impl AnyApplier {
         if mutated("node/checkpoint-without-flush") {
             return Ok(());
         }
-        self.database().map_or(Ok(()), |database| catch_panic(|| database.flush(self.applied)))
+        self.database().map_or(Ok(()), |database| {
+            catch_panic(|| database.flush(self.applied))
+        })
     }
 
     /// Applies the next entries, and returns the responses for each entry. A state on disk commits them in 1 transaction, and in a further
@@ -104,11 +116,14 @@ impl AnyApplier {
         let mut replies = Vec::with_capacity(entries.len());
         let markers = self.expected_markers();
         let share_transaction = |entry: &Entry, next: &Entry| {
-            Agreement::in_entry(next).is_none() && !markers.iter().any(|marker| has_marker(entry, marker))
+            Agreement::in_entry(next).is_none()
+                && !markers.iter().any(|marker| has_marker(entry, marker))
         };
         for entries in entries.chunk_by(share_transaction) {
             let agreement = entries.first().and_then(Agreement::in_entry);
-            let agreed = agreement.map(|agreement| agreement.version).unwrap_or_default();
+            let agreed = agreement
+                .map(|agreement| agreement.version)
+                .unwrap_or_default();
             self.in_transaction(self.version.highest(agreed), |applier, transaction| {
                 entries.iter().try_for_each(|entry| {
                     let mut of_entry = Vec::new();
@@ -134,12 +149,19 @@ impl AnyApplier {
         version: ClusterVersion,
         work: impl FnOnce(&mut Self, &mut OpenTransaction<'_>) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let Some(database) = self.database().cloned() else { return work(self, &mut None) };
-        let writes_all_records = self.disk.as_ref().is_some_and(|disk| disk.base_bytes.is_none());
+        let Some(database) = self.database().cloned() else {
+            return work(self, &mut None);
+        };
+        let writes_all_records = self
+            .disk
+            .as_ref()
+            .is_some_and(|disk| disk.base_bytes.is_none());
         let (mut work, mut result, first) = (Some(work), None, self.applied.next());
         let committed = catch_panic(|| {
             database.commit(version.machine, &mut |transaction| {
-                let work = work.take().ok_or_else(|| Failure("a batch was applied twice".to_owned()))?;
+                let work = work
+                    .take()
+                    .ok_or_else(|| Failure("a batch was applied twice".to_owned()))?;
                 result.insert(work(self, &mut Some(transaction))).clone()?;
                 self.records(first)
             })
@@ -147,12 +169,12 @@ impl AnyApplier {
         match (result, committed) {
             // The state machine may have ignored the error.
             (Some(Err(failure)), _) => Err(failure),
-            (_, Err(Failure(cause))) => {
-                Err(Failure(format!("the database cannot commit the entries from {first} on: {cause}")))
-            }
-            (None, Ok(())) => {
-                Err(Failure("`DiskStateMachine::apply` returned without applying its batch".to_owned()))
-            }
+            (_, Err(Failure(cause))) => Err(Failure(format!(
+                "the database cannot commit the entries from {first} on: {cause}"
+            ))),
+            (None, Ok(())) => Err(Failure(
+                "`DiskStateMachine::apply` returned without applying its batch".to_owned(),
+            )),
             // A database without durable records counts as new, and would be created again from its initial files.
             (Some(Ok(())), Ok(())) if writes_all_records => self.flush(),
             (Some(Ok(())), Ok(())) => Ok(()),
@@ -162,11 +184,15 @@ impl AnyApplier {
     /// Returns the records that have changed since entry `first`.
     fn records(&mut self, first: Index) -> Result<Records, Failure> {
         let (mut records, changes) = (Records::new(), self.sessions.take_journal());
-        let Some(disk) = self.disk.as_deref_mut() else { return Ok(records) };
+        let Some(disk) = self.disk.as_deref_mut() else {
+            return Ok(records);
+        };
         let skipped = self.skipped.within(first..=self.applied);
         let mut has_changes = !changes.is_empty() || !skipped.is_empty();
         has_changes &= !mutated("node/sessions-not-journaled");
-        if disk.base_bytes.is_none_or(|base| disk.journal_bytes + changes.len() > base.max(JOURNAL_BYTES_MIN))
+        if disk
+            .base_bytes
+            .is_none_or(|base| disk.journal_bytes + changes.len() > base.max(JOURNAL_BYTES_MIN))
         {
             let mut base = Vec::new();
             self.sessions.snapshot().write_to(self.time, &mut base)?;
@@ -174,7 +200,8 @@ impl AnyApplier {
             (disk.base_bytes, disk.journal_bytes) = (Some(base.len()), 0);
             records.push((BASE_KEY, base));
             records.extend(
-                (0..std::mem::take(&mut disk.journal_records)).map(|at| (JOURNAL_KEY + at, Vec::new())),
+                (0..std::mem::take(&mut disk.journal_records))
+                    .map(|at| (JOURNAL_KEY + at, Vec::new())),
             );
         } else if has_changes {
             let mut record = BytesMut::new();
@@ -207,27 +234,46 @@ impl AnyApplier {
 
     /// Restores the applier from the records, if the database has any.
     fn load_records(&mut self, disk: &mut DiskState) -> Result<(), Failure> {
-        let Some(progress) = disk.database.record(PROGRESS_KEY)? else { return Ok(()) };
+        let Some(progress) = disk.database.record(PROGRESS_KEY)? else {
+            return Ok(());
+        };
         if progress.first().is_some_and(|format| *format > FORMAT) {
-            return Err(Failure("the database was written by a newer version; use that version".to_owned()));
+            return Err(Failure(
+                "the database was written by a newer version; use that version".to_owned(),
+            ));
         }
-        let damaged =
-            |key| Failure(format!("record {key} of the database is missing or damaged; {REPLACE_NODE}"));
-        let record = |key| disk.database.record(key)?.map(Bytes::from).ok_or_else(|| damaged(key));
-        disk.journal_records =
-            self.decode_progress(&mut progress.into()).ok_or_else(|| damaged(PROGRESS_KEY))?;
+        let damaged = |key| {
+            Failure(format!(
+                "record {key} of the database is missing or damaged; {REPLACE_NODE}"
+            ))
+        };
+        let record = |key| {
+            disk.database
+                .record(key)?
+                .map(Bytes::from)
+                .ok_or_else(|| damaged(key))
+        };
+        disk.journal_records = self
+            .decode_progress(&mut progress.into())
+            .ok_or_else(|| damaged(PROGRESS_KEY))?;
         self.supported_version.check(self.version, "the database")?;
         let mut base = record(BASE_KEY)?;
         disk.base_bytes = Some(base.len());
-        self.sessions =
-            Sessions::restore(&Limits::CURRENT, &mut (&mut base).reader()).map_err(|_| damaged(BASE_KEY))?;
-        self.skipped.extend_from(&mut base).map_err(|_| damaged(BASE_KEY))?;
+        self.sessions = Sessions::restore(&Limits::CURRENT, &mut (&mut base).reader())
+            .map_err(|_| damaged(BASE_KEY))?;
+        self.skipped
+            .extend_from(&mut base)
+            .map_err(|_| damaged(BASE_KEY))?;
         for key in JOURNAL_KEY..JOURNAL_KEY.saturating_add(disk.journal_records) {
             let mut journal = record(key)?;
             disk.journal_bytes += journal.len();
             let changes: Option<Bytes> = Wire::take(&mut journal).ok();
-            changes.and_then(|changes| self.sessions.replay(changes)).ok_or_else(|| damaged(key))?;
-            self.skipped.extend_from(&mut journal).map_err(|_| damaged(key))?;
+            changes
+                .and_then(|changes| self.sessions.replay(changes))
+                .ok_or_else(|| damaged(key))?;
+            self.skipped
+                .extend_from(&mut journal)
+                .map_err(|_| damaged(key))?;
         }
         Ok(())
     }
@@ -255,18 +301,25 @@ impl AnyApplier {
         sessions: Sessions,
         from: &mut dyn Read,
     ) -> Result<(), Failure> {
-        let Some(database) = self.database().cloned() else { return Ok(()) };
+        let Some(database) = self.database().cloned() else {
+            return Ok(());
+        };
         self.check_database_cluster()?;
         let begins_cluster = mark.generation == Generation::ZERO;
         if self.applied > mark.index || self.applied == mark.index && !begins_cluster {
             // The log is about to be compacted up to the snapshot.
             return self.flush();
         }
-        let (initial, cluster) = (header.origin.and_then(|it| it.initial), header.origin.map(|it| it.id));
-        let is_initial =
-            initial.is_some_and(|it| it.index == mark.index && Some(it.content) == database.initial_digest());
+        let (initial, cluster) = (
+            header.origin.and_then(|it| it.initial),
+            header.origin.map(|it| it.id),
+        );
+        let is_initial = initial.is_some_and(|it| {
+            it.index == mark.index && Some(it.content) == database.initial_digest()
+        });
         let mut magic = Vec::new();
-        from.take(CHECKPOINT_MAGIC.len() as u64).read_to_end(&mut magic)?;
+        from.take(CHECKPOINT_MAGIC.len() as u64)
+            .read_to_end(&mut magic)?;
         let holds_state = if self.applied == Index::ZERO {
             // A program in memory may have stored its initial state at index 0.
             is_initial || mark.index == Index::ZERO && header.is_on_disk
@@ -274,7 +327,8 @@ impl AnyApplier {
             // The database is left from the cluster before a restore, and may be the reason for that restore.
             false
         } else {
-            self.applied == mark.index && self.machine_cluster.is_none_or(|own| Some(own) == cluster)
+            self.applied == mark.index
+                && self.machine_cluster.is_none_or(|own| Some(own) == cluster)
         };
         let index = mark.index;
         self.adopt_snapshot(mark, header, sessions)?;
@@ -283,7 +337,12 @@ impl AnyApplier {
         }
         let records = self.all_records()?;
         catch_panic(|| {
-            database.replace(index, header.version.machine, &mut Read::chain(&*magic, from), records)
+            database.replace(
+                index,
+                header.version.machine,
+                &mut Read::chain(&*magic, from),
+                records,
+            )
         })?;
         database.update_view(&mut self.machine);
         Ok(())
@@ -314,4 +373,5 @@ impl AnyApplier {
 }
 
 /// The remedy for a database that cannot be used.
-pub const REPLACE_NODE: &str = "remove the node from the cluster, and add it again with empty directories";
+pub const REPLACE_NODE: &str =
+    "remove the node from the cluster, and add it again with empty directories";

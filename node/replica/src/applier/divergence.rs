@@ -37,13 +37,19 @@ const DIGESTS_MAX: usize = 64;
 impl DivergenceDetector {
     /// Returns a detector that computes a digest every `interval` entries, or never if `interval` is 0.
     pub(crate) const fn new(interval: u64) -> Self {
-        Self { interval, digests: None, last_reported: Index::ZERO }
+        Self {
+            interval,
+            digests: None,
+            last_reported: Index::ZERO,
+        }
     }
 
     /// Returns whether a digest is due after entry `index`. No digest is due after a `Digest` entry, because an idle cluster with a short
     /// interval would write digests forever. Release 0.1.0 also computes a digest there, which is never compared.
     pub(crate) const fn is_due(&self, index: Index) -> bool {
-        self.interval > 0 && index.0.is_multiple_of(self.interval) && index.0 != self.last_reported.0
+        self.interval > 0
+            && index.0.is_multiple_of(self.interval)
+            && index.0 != self.last_reported.0
     }
 
     /// Records this replica's digest after entry `index`. `digest` is `None` if the state machine computes no digests.
@@ -66,9 +72,15 @@ impl DivergenceDetector {
     ///
     /// # Errors
     /// [`Failure`] with the index, if a majority agrees on a digest that differs from this replica's.
-    pub(crate) fn record_report(&mut self, entry: &Entry, membership: &Membership) -> Result<(), Failure> {
+    pub(crate) fn record_report(
+        &mut self,
+        entry: &Entry,
+        membership: &Membership,
+    ) -> Result<(), Failure> {
         self.last_reported = entry.index;
-        let Ok((index, digest)) = digest::decode(entry.body.clone()) else { return Ok(()) };
+        let Ok((index, digest)) = digest::decode(entry.body.clone()) else {
+            return Ok(());
+        };
         let digests = self.digests.get_or_insert_default();
         let reported = digests.reported.entry(index).or_default();
         reported.insert(entry.proposal.node, digest);
@@ -100,7 +112,10 @@ mod tests {
         index: u64,
         digest: u64,
     ) -> Result<(), Failure> {
-        let proposal = ProposalId { node: NodeId(node), ..ProposalId::default() };
+        let proposal = ProposalId {
+            node: NodeId(node),
+            ..ProposalId::default()
+        };
         let body = digest::encode(Index(index), digest);
         let entry = Entry::new(EntryKind::Digest, 0, proposal, LogTime::ZERO, body);
         divergence.record_report(&entry, &voters(&[1, 2, 3]))
@@ -118,7 +133,11 @@ mod tests {
     fn digest_differing_from_majority_fails_only_that_replica() {
         let mut diverged = with_own(20, 7);
         assert_eq!(report(&mut diverged, 3, 20, 7), Ok(()));
-        assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()), "1 other replica is not a majority");
+        assert_eq!(
+            report(&mut diverged, 1, 20, 5),
+            Ok(()),
+            "1 other replica is not a majority"
+        );
         let failure = report(&mut diverged, 2, 20, 5).unwrap_err();
         assert!(failure.0.contains("after entry 20 differs"), "{failure}");
         let mut correct = with_own(20, 5);
@@ -133,7 +152,11 @@ mod tests {
         assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()));
         assert_eq!(report(&mut diverged, 1, 20, 5), Ok(()));
         assert_eq!(report(&mut diverged, 1, 30, 5), Ok(()));
-        assert_eq!(report(&mut diverged, 2, 30, 5), Ok(()), "the replica has no digest at that index");
+        assert_eq!(
+            report(&mut diverged, 2, 30, 5),
+            Ok(()),
+            "the replica has no digest at that index"
+        );
     }
 
     #[test]
@@ -149,7 +172,10 @@ mod tests {
         );
         entry.index = Index(6);
         divergence.record_report(&entry, &voters(&[1])).unwrap();
-        assert!(!divergence.is_due(Index(6)), "an idle cluster would write digests forever");
+        assert!(
+            !divergence.is_due(Index(6)),
+            "an idle cluster would write digests forever"
+        );
         assert!(divergence.is_due(Index(7)));
     }
 
@@ -161,7 +187,10 @@ mod tests {
             report(&mut divergence, 1, index, 1).unwrap();
         }
         let digests = divergence.digests.unwrap();
-        assert_eq!((digests.own.len(), digests.reported.len()), (DIGESTS_MAX, DIGESTS_MAX));
+        assert_eq!(
+            (digests.own.len(), digests.reported.len()),
+            (DIGESTS_MAX, DIGESTS_MAX)
+        );
         assert!(!DivergenceDetector::new(0).is_due(Index(0)));
     }
 }

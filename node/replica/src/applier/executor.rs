@@ -25,14 +25,23 @@ pub trait Executor {
     ) -> Result<u32, Failure>;
 
     /// Applies the command of a session. Returns its response, unless that cannot be encoded.
-    fn execute_in_session(&mut self, at: ApplyContext, command: Bytes) -> Result<Option<Bytes>, Failure>;
+    fn execute_in_session(
+        &mut self,
+        at: ApplyContext,
+        command: Bytes,
+    ) -> Result<Option<Bytes>, Failure>;
 
     /// Applies the command of a timer.
     fn execute_timer(&mut self, at: ApplyContext, command: Bytes) -> Result<(), Failure>;
 
     /// Applies the command that passes `members` to the state machine. Does nothing if there is no
     /// such command, or if it needs a higher version than `version`.
-    fn pass_members(&mut self, at: ApplyContext, members: &[Member], version: u32) -> Result<(), Failure>;
+    fn pass_members(
+        &mut self,
+        at: ApplyContext,
+        members: &[Member],
+        version: u32,
+    ) -> Result<(), Failure>;
 }
 
 type CommandOf<T> = <<T as Target>::Machine as StateMachine>::Command;
@@ -90,7 +99,10 @@ impl<T: Target> Executor for T {
         replies: &mut ReplySink<'_>,
     ) -> Result<u32, Failure> {
         let commands = (0..).zip(entry.commands()).map(|(offset, command)| {
-            let at = ApplyContext { offset, ..current.get() };
+            let at = ApplyContext {
+                offset,
+                ..current.get()
+            };
             current.set(at);
             let command = command.map_err(|error| Failure(error.to_string()))?;
             Ok((at, decode_command(command)?))
@@ -104,7 +116,11 @@ impl<T: Target> Executor for T {
         Ok(responded)
     }
 
-    fn execute_in_session(&mut self, at: ApplyContext, command: Bytes) -> Result<Option<Bytes>, Failure> {
+    fn execute_in_session(
+        &mut self,
+        at: ApplyContext,
+        command: Bytes,
+    ) -> Result<Option<Bytes>, Failure> {
         let response = execute_encoded(self, at, command)?;
         Ok(responses::encode(&response, at))
     }
@@ -114,7 +130,12 @@ impl<T: Target> Executor for T {
         Ok(())
     }
 
-    fn pass_members(&mut self, at: ApplyContext, members: &[Member], version: u32) -> Result<(), Failure> {
+    fn pass_members(
+        &mut self,
+        at: ApplyContext,
+        members: &[Member],
+        version: u32,
+    ) -> Result<(), Failure> {
         catch_panic(|| {
             if let Some(command) = T::Machine::members_changed(members)
                 && T::Machine::version_needed(&command) <= version
@@ -142,12 +163,15 @@ fn execute<T: Target>(
     command: CommandOf<T>,
 ) -> Result<ResponseOf<T>, Failure> {
     let mut only_response = None;
-    target.apply_commands(std::iter::once(Ok((at, command))), |response| only_response = Some(response))?;
+    target.apply_commands(std::iter::once(Ok((at, command))), |response| {
+        only_response = Some(response)
+    })?;
     only_response.ok_or_else(|| Failure("the state machine returned no response".to_owned()))
 }
 
 /// Decodes a command from the log.
 fn decode_command<C: Payload>(command: Bytes) -> Result<C, Failure> {
-    let problem = "its bytes are no command of this state machine, so another version of it wrote them";
+    let problem =
+        "its bytes are no command of this state machine, so another version of it wrote them";
     C::decode(command).map_err(|error| Failure(format!("{problem} ({error})")))
 }

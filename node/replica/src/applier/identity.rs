@@ -6,8 +6,8 @@ use std::io;
 use bytes::BytesMut;
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    ApplyContext, ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SessionId, Snapshot,
-    Wire,
+    ApplyContext, ClusterId, Entry, Failure, Generation, Index, LogTime, Membership, SessionId,
+    Snapshot, Wire,
 };
 use sha2::{Digest, Sha256};
 
@@ -71,7 +71,10 @@ impl AnyApplier {
 
     /// Adopts the origin of a snapshot. Fails if the node already has another cluster ID.
     pub(super) fn accept_origin(&self, snapshot_origin: Origin) -> Result<(), Failure> {
-        let (log_id, snapshot_id) = (self.origin.get_or_init(|| snapshot_origin).id, snapshot_origin.id);
+        let (log_id, snapshot_id) = (
+            self.origin.get_or_init(|| snapshot_origin).id,
+            snapshot_origin.id,
+        );
         if log_id == snapshot_id {
             return Ok(());
         }
@@ -87,26 +90,46 @@ impl AnyApplier {
         if !self.version.has_cluster_ids() {
             self.version = self.version_with_origin();
         }
-        if self.persisted.is_some() && self.origin.get().is_some() { self.store_cluster_id() } else { Ok(()) }
+        if self.persisted.is_some() && self.origin.get().is_some() {
+            self.store_cluster_id()
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the agreed version, raised for a cluster that got its ID at its bootstrap. Such a cluster has no agreement entry for cluster
     /// IDs.
     pub(super) fn version_with_origin(&self) -> ClusterVersion {
-        let is_from_bootstrap = self.origin.get().is_some_and(|origin| origin.initial.is_some());
-        if is_from_bootstrap { self.version.highest(ClusterVersion::BOOTSTRAPPED) } else { self.version }
+        let is_from_bootstrap = self
+            .origin
+            .get()
+            .is_some_and(|origin| origin.initial.is_some());
+        if is_from_bootstrap {
+            self.version.highest(ClusterVersion::BOOTSTRAPPED)
+        } else {
+            self.version
+        }
     }
 
     /// Returns the header for a snapshot of the current state. It includes the origin only if all members support cluster IDs.
     pub(super) fn snapshot_header(&self) -> SnapshotHeader {
         let version = self.version_with_origin();
-        let origin = self.origin.get().copied().filter(|_| version.has_cluster_ids());
+        let origin = self
+            .origin
+            .get()
+            .copied()
+            .filter(|_| version.has_cluster_ids());
         let mut extension = BytesMut::new();
         self.control.put(&mut extension);
         self.skipped.encode(&mut extension);
         put_commands_end(self.commands_end, &mut extension);
         let (extension, is_on_disk) = (extension.freeze(), self.disk.is_some());
-        SnapshotHeader { origin, extension, is_on_disk, ..SnapshotHeader::new(self.time, version) }
+        SnapshotHeader {
+            origin,
+            extension,
+            is_on_disk,
+            ..SnapshotHeader::new(self.time, version)
+        }
     }
 
     /// Stores the cluster ID in a persistent state machine, unless it is stored already.
@@ -125,15 +148,18 @@ impl AnyApplier {
     /// A restored or rebuilt cluster uses the same log positions again. The incarnation of the proposing process is random, so it
     /// distinguishes the sessions of two clusters. All members must derive the same ID, so this needs the agreed version.
     pub(super) fn session_id(&self, entry: &Entry, at: ApplyContext, command: &[u8]) -> SessionId {
-        let mut is_unique =
-            SessionIdKind::decode(command) == SessionIdKind::Unique && self.version.has_cluster_ids();
+        let mut is_unique = SessionIdKind::decode(command) == SessionIdKind::Unique
+            && self.version.has_cluster_ids();
         is_unique &= !mutated("node/session-id-is-a-position");
         if !is_unique {
             return at.into();
         }
         let digest = Sha256::digest(entry.proposal.incarnation.0.to_le_bytes());
         let random = u32::from_le_bytes([digest[0], digest[1], digest[2], digest[3]]);
-        SessionId { index: at.index, offset: random.wrapping_add(at.offset) | UNIQUE_BIT }
+        SessionId {
+            index: at.index,
+            offset: random.wrapping_add(at.offset) | UNIQUE_BIT,
+        }
     }
 
     /// Returns whether the state machine still has the state that was passed to the builder, with no entry applied.
@@ -151,7 +177,11 @@ impl AnyApplier {
         &self,
         keeps_snapshots: bool,
     ) -> Result<(InitialState, Option<StateChecksum>), Failure> {
-        let index = if keeps_snapshots { INITIAL_STATE_INDEX } else { Index::ZERO };
+        let index = if keeps_snapshots {
+            INITIAL_STATE_INDEX
+        } else {
+            Index::ZERO
+        };
         if let Some(database) = self.database() {
             let state = database.initial_digest().map(|content| InitialState {
                 index,
@@ -164,14 +194,25 @@ impl AnyApplier {
         if checksum.is_some_and(StateChecksum::is_blank) {
             return Ok((InitialState::BLANK, checksum));
         }
-        Ok((InitialState { index, content: self.content_digest()?, ..InitialState::BLANK }, checksum))
+        Ok((
+            InitialState {
+                index,
+                content: self.content_digest()?,
+                ..InitialState::BLANK
+            },
+            checksum,
+        ))
     }
 
     /// Returns the digest of the state that was restored from a snapshot.
     pub(crate) fn restored_state(&self) -> InitialState {
         // If the state cannot be written, it matches only a restore of the same snapshot.
         let content = self.content_digest().unwrap_or(self.stored_digest);
-        InitialState { index: self.applied, content, stored: self.stored_digest }
+        InitialState {
+            index: self.applied,
+            content,
+            stored: self.stored_digest,
+        }
     }
 
     /// Returns the digest of the log time, the sessions and the canonical encoding of the state.
@@ -184,7 +225,10 @@ impl AnyApplier {
         self.sessions.snapshot().write_to(self.time, &mut digest)?;
         if self.disk.is_none() {
             catch_panic(|| {
-                Ok(self.machine.snapshot_at(self.version.machine).write_canonical(&mut digest)?)
+                Ok(self
+                    .machine
+                    .snapshot_at(self.version.machine)
+                    .write_canonical(&mut digest)?)
             })?;
         } else if self.time == LogTime::ZERO {
             return Ok(self.stored_digest);

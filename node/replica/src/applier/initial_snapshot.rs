@@ -11,7 +11,10 @@ use crate::snapshot_header::SnapshotHeader;
 
 /// Returns the version that [`write_initial_snapshot`] records for `machine`.
 pub fn initial_version(machine: &impl StateMachine) -> ClusterVersion {
-    ClusterVersion { machine: machine.machine_version(), ..ClusterVersion::default() }
+    ClusterVersion {
+        machine: machine.machine_version(),
+        ..ClusterVersion::default()
+    }
 }
 
 /// Writes a snapshot with the state of `machine`, without sessions and with log time 0.
@@ -21,7 +24,13 @@ pub fn initial_version(machine: &impl StateMachine) -> ClusterVersion {
 pub fn write_initial_snapshot<S: StateMachine>(machine: &S, out: &mut dyn Write) -> io::Result<()> {
     let version = initial_version(machine);
     let is_on_disk = machine.database().is_some();
-    SnapshotHeader { is_on_disk, ..SnapshotHeader::new(LogTime::ZERO, version) }.write_to(out)?;
-    Sessions::new(&Limits::CURRENT).snapshot().write_to(LogTime::ZERO, out)?;
+    SnapshotHeader {
+        is_on_disk,
+        ..SnapshotHeader::new(LogTime::ZERO, version)
+    }
+    .write_to(out)?;
+    Sessions::new(&Limits::CURRENT)
+        .snapshot()
+        .write_to(LogTime::ZERO, out)?;
     Verifier::new(S::proofread, version.machine).write(machine.snapshot_at(version.machine), out)
 }

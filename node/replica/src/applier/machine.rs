@@ -101,7 +101,10 @@ impl<S: StateMachine> AnyMachine for S {
 }
 
 /// Encodes a timer. Returns `None` if its command needs a higher version than `version`.
-fn encode_timer<S: StateMachine>(timer: Option<(LogTime, S::Command)>, version: u32) -> Option<EncodedTimer> {
+fn encode_timer<S: StateMachine>(
+    timer: Option<(LogTime, S::Command)>,
+    version: u32,
+) -> Option<EncodedTimer> {
     let (due, command) = timer.filter(|(_, command)| S::version_needed(command) <= version)?;
     Some((due, command.into_bytes().map_err(|error| error.to_string())))
 }
@@ -183,7 +186,9 @@ impl<S: StateMachine> AnyDatabase for Arc<dyn Database<S>> {
     }
 
     fn update_view(&self, machine: &mut dyn Any) {
-        let machine = machine.downcast_mut().expect("an applier has the database of its own state machine");
+        let machine = machine
+            .downcast_mut()
+            .expect("an applier has the database of its own state machine");
         *machine = (**self).view();
     }
 
@@ -196,7 +201,9 @@ impl<S: StateMachine> AnyDatabase for Arc<dyn Database<S>> {
     }
 
     fn commit(&self, version: u32, transaction: AnyTransaction<'_>) -> Result<(), Failure> {
-        (**self).commit(version, &mut |execute| transaction(&mut InTransaction::<S>(execute)))
+        (**self).commit(version, &mut |execute| {
+            transaction(&mut InTransaction::<S>(execute))
+        })
     }
 
     fn flush(&self, applied: Index) -> Result<(), Failure> {

@@ -24,8 +24,8 @@ use std::io::{self, Read};
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index, LogTime,
-    Membership, SessionOp, SnapshotMark, StateMachine, Wire,
+    ApplyContext, ChangePosition, ClusterId, Entry, EntryKind, Error, Failure, Generation, Index,
+    LogTime, Membership, SessionOp, SnapshotMark, StateMachine, Wire,
 };
 
 use crate::applier::command_gap::{CommandGap, get_commands_end};
@@ -113,7 +113,10 @@ impl<S: StateMachine> AnyApplier<S> {
             control: ControlState::default(),
             skipped: Skipped::default(),
             commands_end: ChangePosition::START,
-            snapshot_gap: CommandGap { from: ChangePosition::START, upto: Index::ZERO },
+            snapshot_gap: CommandGap {
+                from: ChangePosition::START,
+                upto: Index::ZERO,
+            },
             have_members_changed: true,
             disk: None,
         }
@@ -184,15 +187,22 @@ impl AnyApplier {
 
     /// Returns whether a persistent state machine is ahead of the entries that were replayed since startup.
     pub(crate) fn is_ahead(&self) -> bool {
-        self.persisted.is_some_and(|persisted| persisted > self.applied)
+        self.persisted
+            .is_some_and(|persisted| persisted > self.applied)
     }
 
     /// Applies the next entry like [`Applier::apply`].
     pub fn apply(&mut self, entry: &Entry, replies: &mut ReplySink<'_>) -> Result<(), Failure> {
         if self.disk.is_none() {
-            return self.apply_entry(entry, &mut None, replies).map(|()| self.take_views(entry));
+            return self
+                .apply_entry(entry, &mut None, replies)
+                .map(|()| self.take_views(entry));
         }
-        for reply in self.apply_all(std::slice::from_ref(entry), &|_| true)?.into_iter().flatten() {
+        for reply in self
+            .apply_all(std::slice::from_ref(entry), &|_| true)?
+            .into_iter()
+            .flatten()
+        {
             reply.lend(|reply| replies.send(reply));
         }
         Ok(())
@@ -206,13 +216,19 @@ impl AnyApplier {
         replies: &mut ReplySink<'_>,
     ) -> Result<(), Failure> {
         if entry.index != self.applied.next() {
-            return Err(Failure(format!("entry {} does not follow entry {}", entry.index, self.applied)));
+            return Err(Failure(format!(
+                "entry {} does not follow entry {}",
+                entry.index, self.applied
+            )));
         }
         self.time = self.time.max(entry.time);
         self.sync_with_origin()?;
         let at = self.context_at(entry, 0);
         if entry.kind == EntryKind::Commands {
-            self.commands_end = ChangePosition { index: entry.index, offset: entry.count };
+            self.commands_end = ChangePosition {
+                index: entry.index,
+                offset: entry.count,
+            };
         }
         match entry.kind {
             EntryKind::Sessions => match Agreement::in_entry(entry) {
@@ -222,7 +238,8 @@ impl AnyApplier {
             EntryKind::Membership => {
                 self.membership =
                     Membership::decode(&entry.body).map_err(|error| Failure(error.to_string()))?;
-                self.pass_members(at, transaction).map_err(|failure| apply_failure(at, &failure.0))?;
+                self.pass_members(at, transaction)
+                    .map_err(|failure| apply_failure(at, &failure.0))?;
             }
             _ if self.is_persisted(entry.index) => {}
             EntryKind::Commands => self.apply_commands(entry, transaction, replies)?,
@@ -243,10 +260,14 @@ impl AnyApplier {
     fn apply_agreement(
         &mut self,
         at: ApplyContext,
-        Agreement { version, cluster_id }: Agreement,
+        Agreement {
+            version,
+            cluster_id,
+        }: Agreement,
         transaction: &mut OpenTransaction<'_>,
     ) -> Result<(), Failure> {
-        self.supported_version.check(version, &format!("entry {}", at.index))?;
+        self.supported_version
+            .check(version, &format!("entry {}", at.index))?;
         self.version = self.version.highest(version);
         if let Some(id) = cluster_id {
             self.origin.get_or_init(|| Origin { id, initial: None });
@@ -256,7 +277,8 @@ impl AnyApplier {
         self.have_members_changed = true;
         // The new version may be the first whose state machine wants the members.
         if !self.control.labels.is_empty() {
-            self.pass_members(at, transaction).map_err(|failure| apply_failure(at, &failure.0))?;
+            self.pass_members(at, transaction)
+                .map_err(|failure| apply_failure(at, &failure.0))?;
         }
         Ok(())
     }
@@ -280,12 +302,17 @@ impl AnyApplier {
         replies: &mut ReplySink<'_>,
     ) -> Result<(), Failure> {
         let current = Cell::new(self.context_at(entry, 0));
-        let applied = self.executor(transaction).execute_entry(entry, &current, replies);
+        let applied = self
+            .executor(transaction)
+            .execute_entry(entry, &current, replies);
         let responded = applied.map_err(|failure| apply_failure(current.get(), &failure.0))?;
         if responded == entry.count {
             return Ok(());
         }
-        let cause = format!("the state machine gave {responded} responses to {} commands", entry.count);
+        let cause = format!(
+            "the state machine gave {responded} responses to {} commands",
+            entry.count
+        );
         Err(apply_failure(current.get(), &cause))
     }
 
@@ -299,17 +326,26 @@ impl AnyApplier {
             let at = self.context_at(entry, offset);
             let command = command.map_err(|error| apply_failure(at, &error.to_string()))?;
             let response = self.apply_in_session(entry, at, command, transaction);
-            replies.send(Reply::Session(response.map_err(|failure| apply_failure(at, &failure.0))?));
+            replies.send(Reply::Session(
+                response.map_err(|failure| apply_failure(at, &failure.0))?,
+            ));
         }
         Ok(())
     }
 
     fn context_at(&self, entry: &Entry, offset: u32) -> ApplyContext {
-        ApplyContext { index: entry.index, offset, time: self.time }
+        ApplyContext {
+            index: entry.index,
+            offset,
+            time: self.time,
+        }
     }
 
     /// Returns the open transaction of a state on disk, or else the state machine.
-    fn executor<'a>(&'a mut self, transaction: &'a mut OpenTransaction<'_>) -> &'a mut dyn Executor {
+    fn executor<'a>(
+        &'a mut self,
+        transaction: &'a mut OpenTransaction<'_>,
+    ) -> &'a mut dyn Executor {
         match transaction {
             Some(transaction) => *transaction,
             None => &mut self.machine,
@@ -330,7 +366,9 @@ impl AnyApplier {
         }
         let (session, sequence, acknowledged) = match op {
             SessionOp::Open { .. } if self.persisted.is_some() => {
-                return Ok(Err(Error::Refused { reason: NO_SESSIONS.to_owned() }));
+                return Ok(Err(Error::Refused {
+                    reason: NO_SESSIONS.to_owned(),
+                }));
             }
             SessionOp::Open { idle_max_ms } => {
                 let session = self.session_id(entry, at, &command);
@@ -341,26 +379,36 @@ impl AnyApplier {
                 self.sessions.close(session, at.time);
                 return Ok(Ok(SessionAnswer::Closed));
             }
-            SessionOp::Command { session, sequence, acknowledged } => (session, sequence, acknowledged),
+            SessionOp::Command {
+                session,
+                sequence,
+                acknowledged,
+            } => (session, sequence, acknowledged),
         };
         let lookup = if self.is_persisted(at.index) {
             Lookup::Unknown
         } else {
-            self.sessions.receive(session, sequence, acknowledged, at.time)
+            self.sessions
+                .receive(session, sequence, acknowledged, at.time)
         };
         self.record_position(at, lookup == Lookup::New);
         Ok(match lookup {
             Lookup::New => {
                 let bytes = self.executor(transaction).execute_in_session(at, command)?;
                 if !mutated("node/answers-not-remembered") {
-                    self.sessions.cache_response(session, sequence, bytes.clone());
+                    self.sessions
+                        .cache_response(session, sequence, bytes.clone());
                 }
                 Ok(bytes.map_or(SessionAnswer::CarriedOut, SessionAnswer::Answered))
             }
             Lookup::Repeated(response) => Ok(SessionAnswer::Answered(response)),
             Lookup::AppliedUncached => Ok(SessionAnswer::CarriedOut),
-            Lookup::Acknowledged => Err(Error::OutcomeUnknown { reason: ACKNOWLEDGED }),
-            Lookup::Refused(reason) => Err(Error::Refused { reason: reason.to_owned() }),
+            Lookup::Acknowledged => Err(Error::OutcomeUnknown {
+                reason: ACKNOWLEDGED,
+            }),
+            Lookup::Refused(reason) => Err(Error::Refused {
+                reason: reason.to_owned(),
+            }),
             Lookup::Unknown => Err(Error::SessionExpired { session }),
         })
     }
@@ -381,7 +429,9 @@ impl AnyApplier {
                 if has_fired {
                     return Ok(Ok(SessionAnswer::CarriedOut));
                 }
-                return Ok(Err(Error::SessionExpired { session: request.session() }));
+                return Ok(Err(Error::SessionExpired {
+                    session: request.session(),
+                }));
             }
             InternalRequest::Announcement => {
                 if self.version.has_cluster_ids()
@@ -419,7 +469,9 @@ impl AnyApplier {
     /// Returns the state machine version for a snapshot. Fails if no snapshot can be taken yet.
     fn snapshot_version(&self) -> Result<u32, Failure> {
         if self.is_ahead() {
-            return Err(Failure("the state machine is ahead of the entries replayed so far".to_owned()));
+            return Err(Failure(
+                "the state machine is ahead of the entries replayed so far".to_owned(),
+            ));
         }
         Ok(self.version.machine)
     }
@@ -436,13 +488,21 @@ impl AnyApplier {
         }
         let header = self.snapshot_header();
         let verifier = Verifier::new(self.machine.proofreader(), self.version.machine);
-        PointInTime { mark, header, sessions: self.sessions.snapshot(), state, verifier }
+        PointInTime {
+            mark,
+            header,
+            sessions: self.sessions.snapshot(),
+            state,
+            verifier,
+        }
     }
 
     /// Restores a snapshot like [`Applier::restore`].
     pub fn restore(&mut self, mark: SnapshotMark, from: &mut dyn Read) -> Result<(), Failure> {
         let members = &mark.membership;
-        let has_stores = members.members().any(|member| members.store(member).is_some());
+        let has_stores = members
+            .members()
+            .any(|member| members.store(member).is_some());
         if has_stores || mark.generation != Generation::ZERO {
             return self.read_snapshot(mark, from, true);
         }
@@ -465,13 +525,23 @@ impl AnyApplier {
         is_own_cluster: bool,
     ) -> Result<(), Failure> {
         let header = SnapshotHeader::read_from(from)?;
-        self.supported_version.check(header.version, "the snapshot")?;
-        header.origin.filter(|_| is_own_cluster).map_or(Ok(()), |origin| self.accept_origin(origin))?;
+        self.supported_version
+            .check(header.version, "the snapshot")?;
+        header
+            .origin
+            .filter(|_| is_own_cluster)
+            .map_or(Ok(()), |origin| self.accept_origin(origin))?;
         let extension = Extension::decode(&header, mark.index)?;
-        self.snapshot_gap = CommandGap { from: extension.commands_end, upto: mark.index };
+        self.snapshot_gap = CommandGap {
+            from: extension.commands_end,
+            upto: mark.index,
+        };
         let limits = &Limits::CURRENT;
-        let sessions =
-            if header.has_sessions { Sessions::restore(limits, from)? } else { Sessions::new(limits) };
+        let sessions = if header.has_sessions {
+            Sessions::restore(limits, from)?
+        } else {
+            Sessions::new(limits)
+        };
         if self.disk.is_some() {
             return self.restore_database(mark, &header, sessions, from);
         }
@@ -496,7 +566,11 @@ impl AnyApplier {
         sessions: Sessions,
     ) -> Result<(), Failure> {
         self.abandon_comparisons();
-        let Extension { control, skipped, commands_end } = Extension::decode(header, mark.index)?;
+        let Extension {
+            control,
+            skipped,
+            commands_end,
+        } = Extension::decode(header, mark.index)?;
         (self.control, self.skipped, self.commands_end) = (control, skipped, commands_end);
         if mark.generation == Generation::ZERO {
             // The snapshot begins a new cluster, whose members announce their own labels.
@@ -537,7 +611,11 @@ impl Extension {
             skipped = Skipped::default();
             skipped.extend_from(&mut from).map_err(|_| cut_short())?;
         }
-        Ok(Self { control, skipped, commands_end: get_commands_end(&mut from, index) })
+        Ok(Self {
+            control,
+            skipped,
+            commands_end: get_commands_end(&mut from, index),
+        })
     }
 }
 
@@ -545,8 +623,7 @@ const NO_SESSIONS: &str = "this state machine persists its own state, which cann
 const ACKNOWLEDGED: &str =
     "the client has acknowledged this command already, and no longer waits for its response";
 
-const NEEDS_THREAD: &str =
-    "; a state machine that waits needs a thread: set the node's option `apply_on` to `ApplyOn::Thread`";
+const NEEDS_THREAD: &str = "; a state machine that waits needs a thread: set the node's option `apply_on` to `ApplyOn::Thread`";
 
 /// Runs code of the state machine, and converts a panic into a [`Failure`].
 pub fn catch_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
@@ -554,7 +631,11 @@ pub fn catch_panic<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Fa
 }
 
 fn panic_failure(message: &str) -> Failure {
-    let remedy = if is_blocking_panic(message) { NEEDS_THREAD } else { "" };
+    let remedy = if is_blocking_panic(message) {
+        NEEDS_THREAD
+    } else {
+        ""
+    };
     Failure(format!("the state machine panicked: {message}{remedy}"))
 }
 

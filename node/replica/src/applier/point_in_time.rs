@@ -24,7 +24,13 @@ impl<T> PointInTime<T> {
     #[doc(hidden)]
     #[must_use]
     pub fn verify_any_size(self) -> Self {
-        Self { verifier: Verifier { any_size: true, ..self.verifier }, ..self }
+        Self {
+            verifier: Verifier {
+                any_size: true,
+                ..self.verifier
+            },
+            ..self
+        }
     }
 
     /// Returns the mark, and the header and the sessions as they precede the state machine's data.
@@ -42,7 +48,9 @@ impl<T> PointInTime<T> {
 
 impl<T> fmt::Debug for PointInTime<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PointInTime").field("mark", &self.mark).finish_non_exhaustive()
+        f.debug_struct("PointInTime")
+            .field("mark", &self.mark)
+            .finish_non_exhaustive()
     }
 }
 

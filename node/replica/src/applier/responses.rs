@@ -13,7 +13,9 @@ thread_local! {
 /// Encodes a response. On failure, logs the cause and returns `None`. The client then learns only that its command was applied.
 pub(crate) fn encode(response: &impl Payload, at: ApplyContext) -> Option<Bytes> {
     let mut bytes = BytesMut::new();
-    let Err(error) = response.encode(&mut bytes) else { return Some(bytes.freeze()) };
+    let Err(error) = response.encode(&mut bytes) else {
+        return Some(bytes.freeze());
+    };
     if LOGGED.replace(error.0.clone()) != error.0 {
         tracing::warn!(
             "a response cannot be encoded, although its command in entry {} was applied: {error}",

@@ -84,7 +84,12 @@ enum CachedResponse {
 
 impl CachedResponse {
     fn cost_bytes(&self) -> usize {
-        RESPONSE_OVERHEAD_BYTES + if let Self::Response(response) = self { response.len() } else { 0 }
+        RESPONSE_OVERHEAD_BYTES
+            + if let Self::Response(response) = self {
+                response.len()
+            } else {
+                0
+            }
     }
 }
 
@@ -110,7 +115,13 @@ const BEYOND_WINDOW: &str =
 
 impl Sessions {
     pub(crate) const fn new(limits: &'static Limits) -> Self {
-        Self { limits, table: BTreeMap::new(), by_expiry: BTreeSet::new(), responses_bytes: 0, journal: None }
+        Self {
+            limits,
+            table: BTreeMap::new(),
+            by_expiry: BTreeSet::new(),
+            responses_bytes: 0,
+            journal: None,
+        }
     }
 
     /// Opens a session. If the table is full, evicts the session that would expire first.
@@ -122,7 +133,12 @@ impl Sessions {
         }
         let idle_max_ms = idle_max_ms.min(self.limits.idle_max_ms);
         let expires_at = LogTime(now.0.saturating_add(idle_max_ms));
-        let session = Session { idle_max_ms, expires_at, acknowledged: 0, responses: BTreeMap::new() };
+        let session = Session {
+            idle_max_ms,
+            expires_at,
+            acknowledged: 0,
+            responses: BTreeMap::new(),
+        };
         self.by_expiry.insert((expires_at, id));
         self.table.insert(id, Arc::new(session));
     }
@@ -144,7 +160,9 @@ impl Sessions {
     ) -> Lookup {
         self.record(journal::RECEIVE, id, &[now.0, sequence, acknowledged]);
         self.expire(now);
-        let Some(session) = self.table.get_mut(&id) else { return Lookup::Unknown };
+        let Some(session) = self.table.get_mut(&id) else {
+            return Lookup::Unknown;
+        };
         let session = Arc::make_mut(session);
         self.by_expiry.remove(&(session.expires_at, id));
         session.expires_at = LogTime(now.0.saturating_add(session.idle_max_ms));
@@ -153,7 +171,10 @@ impl Sessions {
             session.acknowledged = acknowledged;
             let unacknowledged = session.responses.split_off(&acknowledged);
             let dropped = std::mem::replace(&mut session.responses, unacknowledged);
-            self.responses_bytes -= dropped.values().map(CachedResponse::cost_bytes).sum::<usize>();
+            self.responses_bytes -= dropped
+                .values()
+                .map(CachedResponse::cost_bytes)
+                .sum::<usize>();
         }
         if sequence < session.acknowledged {
             return Lookup::Acknowledged;
@@ -161,7 +182,9 @@ impl Sessions {
         match session.responses.get(&sequence) {
             Some(CachedResponse::Response(response)) => Lookup::Repeated(response.clone()),
             Some(CachedResponse::TooLarge) => Lookup::AppliedUncached,
-            None if sequence - session.acknowledged >= self.limits.window => Lookup::Refused(BEYOND_WINDOW),
+            None if sequence - session.acknowledged >= self.limits.window => {
+                Lookup::Refused(BEYOND_WINDOW)
+            }
             None => Lookup::New,
         }
     }
@@ -169,15 +192,22 @@ impl Sessions {
     /// Caches the response to an applied command. `response` is `None` if it could not be encoded. If the cache is full, other sessions are
     /// evicted. If that does not free enough space, the response is not cached.
     pub(crate) fn cache_response(&mut self, id: SessionId, sequence: u64, response: Option<Bytes>) {
-        let Limits { responses_bytes_max: bytes_max, response_bytes_max, .. } = *self.limits;
+        let Limits {
+            responses_bytes_max: bytes_max,
+            response_bytes_max,
+            ..
+        } = *self.limits;
         let response = response.filter(|response| response.len() <= response_bytes_max);
         self.record_response(id, sequence, response.as_ref());
         let mut cached = response.map_or(CachedResponse::TooLarge, CachedResponse::Response);
-        while self.responses_bytes + cached.cost_bytes() > bytes_max && self.evict_first(Some(id)) {}
+        while self.responses_bytes + cached.cost_bytes() > bytes_max && self.evict_first(Some(id)) {
+        }
         if self.responses_bytes + cached.cost_bytes() > bytes_max {
             cached = CachedResponse::TooLarge;
         }
-        let Some(session) = self.table.get_mut(&id) else { return };
+        let Some(session) = self.table.get_mut(&id) else {
+            return;
+        };
         self.responses_bytes += cached.cost_bytes();
         let before = Arc::make_mut(session).responses.insert(sequence, cached);
         assert!(before.is_none(), "a command is applied once in its session");
@@ -194,14 +224,24 @@ impl Sessions {
 
     /// Evicts the session that would expire first, except `except`. Returns whether there was such a session.
     fn evict_first(&mut self, except: Option<SessionId>) -> bool {
-        let first = self.by_expiry.iter().map(|(_, id)| *id).find(|id| Some(*id) != except);
+        let first = self
+            .by_expiry
+            .iter()
+            .map(|(_, id)| *id)
+            .find(|id| Some(*id) != except);
         first.is_some_and(|id| self.remove(id))
     }
 
     fn remove(&mut self, id: SessionId) -> bool {
-        let Some(session) = self.table.remove(&id) else { return false };
+        let Some(session) = self.table.remove(&id) else {
+            return false;
+        };
         self.by_expiry.remove(&(session.expires_at, id));
-        self.responses_bytes -= session.responses.values().map(CachedResponse::cost_bytes).sum::<usize>();
+        self.responses_bytes -= session
+            .responses
+            .values()
+            .map(CachedResponse::cost_bytes)
+            .sum::<usize>();
         true
     }
 }

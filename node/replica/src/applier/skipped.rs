@@ -21,7 +21,10 @@ pub struct Skipped {
 impl Skipped {
     /// Returns an empty list that is complete for the entries after `known_after`.
     pub(crate) const fn after(known_after: Index) -> Self {
-        Self { known_after, runs: VecDeque::new() }
+        Self {
+            known_after,
+            runs: VecDeque::new(),
+        }
     }
 
     /// Returns the index after which the list is complete.
@@ -36,28 +39,43 @@ impl Skipped {
     /// Returns whether the command at `position` was skipped.
     pub fn contains(&self, position: ChangePosition) -> bool {
         let ChangePosition { index, offset } = position;
-        let at = self.runs.partition_point(|(run, offsets)| (*run, offsets.end) <= (index, offset));
-        self.runs.get(at).is_some_and(|(run, offsets)| *run == index && offsets.contains(&offset))
+        let at = self
+            .runs
+            .partition_point(|(run, offsets)| (*run, offsets.end) <= (index, offset));
+        self.runs
+            .get(at)
+            .is_some_and(|(run, offsets)| *run == index && offsets.contains(&offset))
     }
 
     /// Returns the part of the list for these entries.
     #[must_use]
     pub fn within(&self, entries: RangeInclusive<Index>) -> Self {
-        let first = self.runs.partition_point(|(index, _)| index < entries.start());
-        let runs = self.runs.range(first..).take_while(|(index, _)| index <= entries.end());
-        Self { known_after: self.known_after, runs: runs.cloned().collect() }
+        let first = self
+            .runs
+            .partition_point(|(index, _)| index < entries.start());
+        let runs = self
+            .runs
+            .range(first..)
+            .take_while(|(index, _)| index <= entries.end());
+        Self {
+            known_after: self.known_after,
+            runs: runs.cloned().collect(),
+        }
     }
 
     /// Drops the runs of the entries up to `index`.
     pub(crate) fn forget_upto(&mut self, index: Index) {
         self.known_after = self.known_after.max(index);
-        self.runs.drain(..self.runs.partition_point(|(run, _)| *run <= index));
+        self.runs
+            .drain(..self.runs.partition_point(|(run, _)| *run <= index));
     }
 
     /// Adds the commands at `offsets` of entry `index`, which follow all commands in the list.
     pub(crate) fn push(&mut self, index: Index, offsets: Range<u32>) {
         match self.runs.back_mut() {
-            Some((last, run)) if *last == index && run.end == offsets.start => run.end = offsets.end,
+            Some((last, run)) if *last == index && run.end == offsets.start => {
+                run.end = offsets.end
+            }
             _ => self.runs.push_back((index, offsets)),
         }
         if let Some((oldest, _)) = self.runs.front().filter(|_| self.runs.len() > RUNS_MAX) {
@@ -80,7 +98,10 @@ impl Skipped {
     pub(crate) fn extend_from(&mut self, from: &mut Bytes) -> Result<(), TryGetError> {
         self.forget_upto(Index(from.try_get_u64_le()?));
         for _ in 0..from.try_get_u32_le()? {
-            self.push(Index(from.try_get_u64_le()?), from.try_get_u32_le()?..from.try_get_u32_le()?);
+            self.push(
+                Index(from.try_get_u64_le()?),
+                from.try_get_u32_le()?..from.try_get_u32_le()?,
+            );
         }
         Ok(())
     }
@@ -93,13 +114,23 @@ mod tests {
     #[test]
     fn skipped_after_encoding_contains_only_pushed_commands() {
         let pushed = [(3, 0), (3, 1), (3, 4), (7, 2)];
-        let (mut skipped, mut decoded, mut bytes) = (Skipped::default(), Skipped::default(), Vec::new());
-        pushed.iter().for_each(|&(index, offset)| skipped.push(Index(index), offset..offset + 1));
+        let (mut skipped, mut decoded, mut bytes) =
+            (Skipped::default(), Skipped::default(), Vec::new());
+        pushed
+            .iter()
+            .for_each(|&(index, offset)| skipped.push(Index(index), offset..offset + 1));
         skipped.encode(&mut bytes);
         decoded.extend_from(&mut bytes.into()).unwrap();
         for (index, offset) in (0..9).flat_map(|index| (0..6).map(move |offset| (index, offset))) {
-            let position = ChangePosition { index: Index(index), offset };
-            assert_eq!(decoded.contains(position), pushed.contains(&(index, offset)), "{position}");
+            let position = ChangePosition {
+                index: Index(index),
+                offset,
+            };
+            assert_eq!(
+                decoded.contains(position),
+                pushed.contains(&(index, offset)),
+                "{position}"
+            );
         }
     }
 
@@ -107,6 +138,9 @@ mod tests {
     fn skipped_beyond_limit_raises_known_index() {
         let mut skipped = Skipped::default();
         (1..=RUNS_MAX as u64 + 5).for_each(|index| skipped.push(Index(index), 0..1));
-        assert_eq!((skipped.runs.len(), skipped.known_after()), (RUNS_MAX, Index(5)));
+        assert_eq!(
+            (skipped.runs.len(), skipped.known_after()),
+            (RUNS_MAX, Index(5))
+        );
     }
 }

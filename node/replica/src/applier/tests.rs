@@ -5,7 +5,9 @@ mod upgrades;
 mod verification;
 
 use bytes::{Bytes, BytesMut};
-use consensus_api::{Commands, NodeId, Payload, ProposalId, SerdeSnapshot, SessionId, snapshot_with_serde};
+use consensus_api::{
+    Commands, NodeId, Payload, ProposalId, SerdeSnapshot, SessionId, snapshot_with_serde,
+};
 use serde::{Deserialize, Serialize};
 
 use super::*;
@@ -57,14 +59,23 @@ fn write_snapshot<S: StateMachine>(applier: &Applier<S>) -> (SnapshotMark, Vec<u
 fn log_time_older_entries_and_restore_keeps_maximum() {
     let mut original = applier();
     let mut responses = Vec::new();
-    original.apply(&entry(1, 50, &[1, 2]), |reply| responses.push(reply)).unwrap();
-    original.apply(&entry(2, 20, &[3]), |reply| responses.push(reply)).unwrap();
+    original
+        .apply(&entry(1, 50, &[1, 2]), |reply| responses.push(reply))
+        .unwrap();
+    original
+        .apply(&entry(2, 20, &[3]), |reply| responses.push(reply))
+        .unwrap();
     assert_eq!(responses, [1, 3, 6].map(Reply::Answer));
     let (mark, bytes) = write_snapshot(&original);
     let mut restored = applier();
     restored.restore(mark.clone(), &mut &bytes[..]).unwrap();
-    assert_eq!((restored.applied(), mark.generation), (Index(2), Generation::new(3, NodeId(1))));
-    restored.apply(&entry(3, 10, &[4]), |reply| responses.push(reply)).unwrap();
+    assert_eq!(
+        (restored.applied(), mark.generation),
+        (Index(2), Generation::new(3, NodeId(1)))
+    );
+    restored
+        .apply(&entry(3, 10, &[4]), |reply| responses.push(reply))
+        .unwrap();
     assert_eq!(responses, [1, 3, 6, 10].map(Reply::Answer));
     assert!(restored.machine().1.iter().all(|time| *time == 50));
 }
@@ -74,7 +85,12 @@ fn apply_panic_or_undecodable_command_fails() {
     let mut applier = applier();
     let failure = applier.apply(&entry(1, 0, &[1, 13]), drop).unwrap_err();
     assert!(failure.0.contains("entry 1 command 1"), "{failure}");
-    assert!(failure.0.contains("panicked: unlucky; the node stops here at every start"), "{failure}");
+    assert!(
+        failure
+            .0
+            .contains("panicked: unlucky; the node stops here at every start"),
+        "{failure}"
+    );
     assert_eq!(applier.applied(), Index::ZERO);
     let mut broken = entry(1, 0, &[1]);
     broken.body = Bytes::from_static(&[9, 0, 0, 0, 1]);
@@ -82,7 +98,10 @@ fn apply_panic_or_undecodable_command_fails() {
     let mut foreign = entry(1, 0, &[1]);
     foreign.body = Bytes::from_static(&[1, 0, 0, 0, 0x80]);
     let failure = applier.apply(&foreign, drop).unwrap_err();
-    assert!(failure.0.contains("another version of it wrote them"), "{failure}");
+    assert!(
+        failure.0.contains("another version of it wrote them"),
+        "{failure}"
+    );
 }
 
 /// Entry 3 after entry 1 is a gap, and entry 1 again is a duplicate. Both are rejected, and entry 2 is still applied.
@@ -105,12 +124,21 @@ fn in_session(index: u64, time: u64, commands: &[(SessionOp, u64)]) -> Entry {
         Commands::push_in_session(&mut body, op, &command.into_bytes().unwrap()).unwrap();
     }
     let (kind, count) = (EntryKind::Sessions, commands.len() as u32);
-    let mut entry = Entry::new(kind, count, ProposalId::default(), LogTime(time), body.freeze());
+    let mut entry = Entry::new(
+        kind,
+        count,
+        ProposalId::default(),
+        LogTime(time),
+        body.freeze(),
+    );
     entry.index = Index(index);
     entry
 }
 
-fn replies<S: StateMachine>(applier: &mut Applier<S>, entry: &Entry) -> Vec<Result<SessionAnswer, Error>> {
+fn replies<S: StateMachine>(
+    applier: &mut Applier<S>,
+    entry: &Entry,
+) -> Vec<Result<SessionAnswer, Error>> {
     let mut replies = Vec::new();
     applier
         .apply(entry, |reply| match reply {
@@ -124,10 +152,20 @@ fn replies<S: StateMachine>(applier: &mut Applier<S>, entry: &Entry) -> Vec<Resu
 #[test]
 fn session_retry_after_restore_returns_cached_response() {
     let mut original = applier();
-    let opened = replies(&mut original, &in_session(1, 10, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
-    let session = SessionId { index: Index(1), offset: 0 };
+    let opened = replies(
+        &mut original,
+        &in_session(1, 10, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]),
+    );
+    let session = SessionId {
+        index: Index(1),
+        offset: 0,
+    };
     assert_eq!(opened, [Ok(SessionAnswer::Opened(session))]);
-    let command = |sequence| SessionOp::Command { session, sequence, acknowledged: 1 };
+    let command = |sequence| SessionOp::Command {
+        session,
+        sequence,
+        acknowledged: 1,
+    };
     let twice = [(command(1), 5), (command(2), 7), (command(1), 5)];
     let first = replies(&mut original, &in_session(2, 20, &twice));
     assert_eq!(first[0], first[2]);
@@ -142,7 +180,10 @@ fn session_retry_after_restore_returns_cached_response() {
     assert_eq!((original.machine().0, restored.machine().0), (12, 12));
 
     let late = in_session(4, 131, &twice[..1]);
-    assert_eq!(replies(&mut original, &late), [Err(Error::SessionExpired { session })]);
+    assert_eq!(
+        replies(&mut original, &late),
+        [Err(Error::SessionExpired { session })]
+    );
     assert_eq!(original.machine().0, 12, "the command is not applied again");
 }
 
@@ -159,8 +200,13 @@ impl StateMachine for Balance {
 
     fn apply(&mut self, _: ApplyContext, take: u64) -> Result<u64, String> {
         self.applied_count += 1;
-        self.remaining =
-            if take == 0 { 100 } else { self.remaining.checked_sub(take).ok_or("insufficient balance")? };
+        self.remaining = if take == 0 {
+            100
+        } else {
+            self.remaining
+                .checked_sub(take)
+                .ok_or("insufficient balance")?
+        };
         Ok(self.remaining)
     }
 
@@ -172,11 +218,26 @@ impl StateMachine for Balance {
 fn session_retry_of_error_response_returns_cached_error() {
     let balance = || Applier::new(Balance::default(), voters(&[1]));
     let mut original = balance();
-    replies(&mut original, &in_session(1, 0, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
-    let session = SessionId { index: Index(1), offset: 0 };
-    let command = |sequence| SessionOp::Command { session, sequence, acknowledged: 1 };
-    let first = replies(&mut original, &in_session(2, 0, &[(command(1), 7), (command(2), 0)]));
-    let Ok(SessionAnswer::Answered(error)) = &first[0] else { panic!("{first:?}") };
+    replies(
+        &mut original,
+        &in_session(1, 0, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]),
+    );
+    let session = SessionId {
+        index: Index(1),
+        offset: 0,
+    };
+    let command = |sequence| SessionOp::Command {
+        session,
+        sequence,
+        acknowledged: 1,
+    };
+    let first = replies(
+        &mut original,
+        &in_session(2, 0, &[(command(1), 7), (command(2), 0)]),
+    );
+    let Ok(SessionAnswer::Answered(error)) = &first[0] else {
+        panic!("{first:?}")
+    };
     let error = <Result<u64, String>>::decode(error.clone());
     assert_eq!(error, Ok(Err("insufficient balance".to_owned())));
 
@@ -184,8 +245,14 @@ fn session_retry_of_error_response_returns_cached_error() {
     let mut restored = balance();
     restored.restore(mark, &mut &bytes[..]).unwrap();
     for applier in [&mut original, &mut restored] {
-        assert_eq!(replies(applier, &in_session(3, 0, &[(command(1), 7)])), first[..1]);
-        assert_eq!((applier.machine().remaining, applier.machine().applied_count), (100, 2));
+        assert_eq!(
+            replies(applier, &in_session(3, 0, &[(command(1), 7)])),
+            first[..1]
+        );
+        assert_eq!(
+            (applier.machine().remaining, applier.machine().applied_count),
+            (100, 2)
+        );
     }
 }
 
@@ -194,7 +261,10 @@ fn restore_format_without_sessions_succeeds() {
     let mut bytes = [1_u64.to_le_bytes(), 77_u64.to_le_bytes()].concat();
     bytes.extend_from_slice(&[12, 0]);
     let mut applier = applier();
-    let mark = SnapshotMark { index: Index(9), ..SnapshotMark::default() };
+    let mark = SnapshotMark {
+        index: Index(9),
+        ..SnapshotMark::default()
+    };
     applier.restore(mark, &mut &bytes[..]).unwrap();
     assert_eq!((applier.machine().0, applier.applied()), (12, Index(9)));
 }
@@ -251,18 +321,30 @@ impl StateMachine for Persistent {
 
 #[test]
 fn apply_persisted_entries_are_skipped() {
-    let machine = Persistent { upto: Index(2), sum: 3, ..Persistent::default() };
+    let machine = Persistent {
+        upto: Index(2),
+        sum: 3,
+        ..Persistent::default()
+    };
     let mut applier = Applier::new(machine, voters(&[1]));
     let mut responses = Vec::new();
     for (index, commands) in [(1, &[1][..]), (2, &[2]), (3, &[4, 8])] {
-        applier.apply(&entry(index, 0, commands), |reply| responses.push(reply)).unwrap();
+        applier
+            .apply(&entry(index, 0, commands), |reply| responses.push(reply))
+            .unwrap();
         // At entry 1 the state already includes entry 2. A member that restored such a snapshot would apply entry 2 twice.
         assert_eq!(applier.snapshot().is_ok(), index >= 2, "entry {index}");
     }
     assert_eq!(responses, [7, 15].map(Reply::Answer));
     assert_eq!(applier.machine().batches, [2], "one batch per entry");
-    let opened = replies(&mut applier, &in_session(4, 0, &[(SessionOp::Open { idle_max_ms: 9 }, 0)]));
-    assert!(matches!(opened[..], [Err(Error::Refused { .. })]), "{opened:?}");
+    let opened = replies(
+        &mut applier,
+        &in_session(4, 0, &[(SessionOp::Open { idle_max_ms: 9 }, 0)]),
+    );
+    assert!(
+        matches!(opened[..], [Err(Error::Refused { .. })]),
+        "{opened:?}"
+    );
 }
 
 #[test]
@@ -271,16 +353,26 @@ fn restore_already_persisted_index_keeps_state() {
     (1..=3).for_each(|index| writer.apply(&entry(index, 0, &[index]), drop).unwrap());
     let (mark, bytes) = write_snapshot(&writer);
     for (upto, expected) in [(5, 100), (3, 100), (2, 6)] {
-        let machine = Persistent { upto: Index(upto), sum: 100, ..Persistent::default() };
+        let machine = Persistent {
+            upto: Index(upto),
+            sum: 100,
+            ..Persistent::default()
+        };
         let mut reader = Applier::new(machine, voters(&[1]));
         reader.restore(mark.clone(), &mut &bytes[..]).unwrap();
-        assert_eq!((reader.machine().sum, reader.applied()), (expected, Index(3)));
+        assert_eq!(
+            (reader.machine().sum, reader.applied()),
+            (expected, Index(3))
+        );
     }
 }
 
 #[test]
 fn apply_missing_responses_fails() {
-    let machine = Persistent { omits_responses: true, ..Persistent::default() };
+    let machine = Persistent {
+        omits_responses: true,
+        ..Persistent::default()
+    };
     let mut applier = Applier::new(machine, voters(&[1]));
     let failure = applier.apply(&entry(1, 0, &[1, 2]), drop).unwrap_err();
     assert!(failure.0.contains("0 responses to 2 commands"), "{failure}");
@@ -291,9 +383,15 @@ fn snapshot_expired_session_is_omitted() {
     let mut applier = applier();
     applier.apply(&entry(1, 10, &[1]), drop).unwrap();
     let without = write_snapshot(&applier).1.len();
-    replies(&mut applier, &in_session(2, 10, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]));
+    replies(
+        &mut applier,
+        &in_session(2, 10, &[(SessionOp::Open { idle_max_ms: 100 }, 0)]),
+    );
     applier.apply(&entry(3, 110, &[]), drop).unwrap();
-    assert!(write_snapshot(&applier).1.len() > without, "a session is still valid at its expiry time");
+    assert!(
+        write_snapshot(&applier).1.len() > without,
+        "a session is still valid at its expiry time"
+    );
     applier.apply(&entry(4, 111, &[]), drop).unwrap();
     assert_eq!(write_snapshot(&applier).1.len(), without);
 }

@@ -85,9 +85,14 @@ impl<S: StateMachine> Applier<S> {
     /// # Errors
     /// [`Failure`] if the state machine fails or panics, or if a command cannot be decoded. The
     /// entry then counts as not applied, and the caller must not apply further entries.
-    pub fn apply(&mut self, entry: &Entry, mut reply: impl FnMut(Reply<S::Response>)) -> Result<(), Failure> {
+    pub fn apply(
+        &mut self,
+        entry: &Entry,
+        mut reply: impl FnMut(Reply<S::Response>),
+    ) -> Result<(), Failure> {
         let mut send = |erased: AnyReply<'_>| reply(typed_reply(erased));
-        self.erased_mut().apply(entry, &mut ReplySink::new(&mut send))
+        self.erased_mut()
+            .apply(entry, &mut ReplySink::new(&mut send))
     }
 
     /// Takes a snapshot of the current state.
@@ -124,9 +129,17 @@ impl<S: StateMachine> Applier<S> {
     /// Applies the next entries like [`AnyApplier::apply_all`].
     pub fn apply_all(&mut self, entries: &[Entry]) -> Result<Vec<Replies<S>>, Failure> {
         let typed = |replies: Vec<Reply<_>>| {
-            replies.into_iter().map(|reply| reply.lend(typed_reply)).collect::<Replies<S>>()
+            replies
+                .into_iter()
+                .map(|reply| reply.lend(typed_reply))
+                .collect::<Replies<S>>()
         };
-        Ok(self.erased_mut().apply_all(entries, &|_| true)?.into_iter().map(typed).collect())
+        Ok(self
+            .erased_mut()
+            .apply_all(entries, &|_| true)?
+            .into_iter()
+            .map(typed)
+            .collect())
     }
 
     /// Returns the applier without the type of its state machine.

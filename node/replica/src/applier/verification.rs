@@ -32,7 +32,11 @@ pub(crate) struct Verifier {
 impl Verifier {
     /// Returns a verifier for snapshots in the format of `version`.
     pub(crate) const fn new(read: Proofread, version: u32) -> Self {
-        Self { read, version, any_size: false }
+        Self {
+            read,
+            version,
+            any_size: false,
+        }
     }
 
     /// Writes `state`, and fails if it cannot be read back. Needs no thread unless `any_size` is set, so simulations can use it.
@@ -40,15 +44,21 @@ impl Verifier {
         if self.any_size {
             return write_while_reading(state, self, out);
         }
-        let mut tee = Tee { out, copy: Some(Vec::new()) };
+        let mut tee = Tee {
+            out,
+            copy: Some(Vec::new()),
+        };
         state.write_to(&mut tee)?;
-        tee.copy.map_or(Ok(()), |copy| self.read(&mut copy.as_slice()))
+        tee.copy
+            .map_or(Ok(()), |copy| self.read(&mut copy.as_slice()))
     }
 
     fn read(self, from: &mut dyn Read) -> io::Result<()> {
         catch_panic(|| (self.read)(self.version, from)).map_err(|Failure(cause)| {
             let problem = "the snapshot that the state machine wrote cannot be restored";
-            io::Error::other(format!("{problem}: {cause}; fix its snapshot() or restore()"))
+            io::Error::other(format!(
+                "{problem}: {cause}; fix its snapshot() or restore()"
+            ))
         })
     }
 }
@@ -67,7 +77,9 @@ impl Write for Tee<'_> {
 
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match &mut self.copy {
-            Some(copy) if copy.len() + bytes.len() <= VERIFY_BYTES_MAX => copy.extend_from_slice(bytes),
+            Some(copy) if copy.len() + bytes.len() <= VERIFY_BYTES_MAX => {
+                copy.extend_from_slice(bytes)
+            }
             Some(_) => self.copy = None,
             None => {}
         }
@@ -80,21 +92,37 @@ impl Write for Tee<'_> {
 }
 
 /// Writes `state` while another thread verifies it.
-fn write_while_reading(state: impl Snapshot, verifier: Verifier, out: &mut dyn Write) -> io::Result<()> {
+fn write_while_reading(
+    state: impl Snapshot,
+    verifier: Verifier,
+    out: &mut dyn Write,
+) -> io::Result<()> {
     let (chunks, received) = sync_channel(CHUNKS_MAX);
-    let mut from = ChannelReader { received, chunk: Vec::new(), at: 0 };
+    let mut from = ChannelReader {
+        received,
+        chunk: Vec::new(),
+        at: 0,
+    };
     let span = Span::current();
     let read = move || {
         let _span = span.entered();
         verifier.read(&mut from)
     };
     thread::scope(|scope| {
-        let reading = thread::Builder::new().name("quorate-verify".to_owned()).spawn_scoped(scope, read)?;
-        let mut tee = ChannelTee { out, chunks: Some(chunks), chunk: Vec::new() };
+        let reading = thread::Builder::new()
+            .name("quorate-verify".to_owned())
+            .spawn_scoped(scope, read)?;
+        let mut tee = ChannelTee {
+            out,
+            chunks: Some(chunks),
+            chunk: Vec::new(),
+        };
         let written = state.write_to(&mut tee);
         tee.send();
         drop(tee);
-        let read = reading.join().unwrap_or_else(|_| Err(io::Error::other("reading the snapshot panicked")));
+        let read = reading
+            .join()
+            .unwrap_or_else(|_| Err(io::Error::other("reading the snapshot panicked")));
         written.and(read)
     })
 }
@@ -110,7 +138,10 @@ struct ChannelTee<'a> {
 impl ChannelTee<'_> {
     fn send(&mut self) {
         let chunk = mem::take(&mut self.chunk);
-        self.chunks = self.chunks.take().filter(|chunks| chunks.send(chunk).is_ok());
+        self.chunks = self
+            .chunks
+            .take()
+            .filter(|chunks| chunks.send(chunk).is_ok());
     }
 }
 

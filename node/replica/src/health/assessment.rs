@@ -10,35 +10,57 @@ use crate::health::links::{Pairs, attribute, broken_links, is_running, peers_of}
 use crate::health::text::{approximate, node_list};
 use crate::health::{Contact, Health, MemberHealth, MemberReport, Problem, problem};
 
-const CHECK_NETWORK: &str = "check the network and the firewalls between these machines, in both directions";
+const CHECK_NETWORK: &str =
+    "check the network and the firewalls between these machines, in both directions";
 
 /// Returns the problems, the most severe first. A problem that no member has reported starts at the time of the check.
 pub(super) fn problems(health: &Health) -> Vec<Problem> {
     let broken = broken_links(health);
     let new = |node, condition| Problem::new(node, condition, health.checked_at);
-    let mut problems: Vec<Problem> = health.reports().flat_map(|report| report.problems.clone()).collect();
-    if health.own_report().is_some_and(|own| own.problem(ProblemKind::Stopped).is_some())
+    let mut problems: Vec<Problem> = health
+        .reports()
+        .flat_map(|report| report.problems.clone())
+        .collect();
+    if health
+        .own_report()
+        .is_some_and(|own| own.problem(ProblemKind::Stopped).is_some())
         && health.reports().count() == 1
     {
         return problems;
     }
     for member in &health.members {
-        let is_explained =
-            problems.iter().any(|it| it.node == Some(member.node) && explains_absence(it.kind));
+        let is_explained = problems
+            .iter()
+            .any(|it| it.node == Some(member.node) && explains_absence(it.kind));
         let lacks_state = problems.iter().any(|it| {
-            (it.node, it.kind, it.severity) == (Some(member.node), ProblemKind::DataDamaged, Severity::Error)
+            (it.node, it.kind, it.severity)
+                == (Some(member.node), ProblemKind::DataDamaged, Severity::Error)
         });
         let conditions = [
             absence(health, member, &broken).filter(|_| !is_explained),
             lag(member).filter(|_| !is_explained && !lacks_state),
             clock_skew(member),
         ];
-        problems.extend(conditions.into_iter().flatten().map(|condition| new(Some(member.node), condition)));
+        problems.extend(
+            conditions
+                .into_iter()
+                .flatten()
+                .map(|condition| new(Some(member.node), condition)),
+        );
     }
     let links = attribute(broken.clone()).into_iter();
     problems.extend(links.map(|(node, peers)| new(Some(node), broken_link(health, node, &peers))));
-    let conditions = [no_leader(health, &broken), version_skew(health), zone_majority(health)];
-    problems.extend(conditions.into_iter().flatten().map(|condition| new(None, condition)));
+    let conditions = [
+        no_leader(health, &broken),
+        version_skew(health),
+        zone_majority(health),
+    ];
+    problems.extend(
+        conditions
+            .into_iter()
+            .flatten()
+            .map(|condition| new(None, condition)),
+    );
     problem::sort(&mut problems);
     problems
 }
@@ -55,7 +77,9 @@ const fn explains_absence(kind: ProblemKind) -> bool {
 
 /// Returns the problems of an observer that is not a member of the merged cluster.
 pub(super) fn outsider_problems(check: &Health) -> Vec<Problem> {
-    let Some(own) = check.own_report() else { return Vec::new() };
+    let Some(own) = check.own_report() else {
+        return Vec::new();
+    };
     let mut problems = own.problems.clone();
     if let Some(cause) = own.why_no_leader.as_ref().filter(|_| problems.is_empty()) {
         let condition = Condition::warning(ProblemKind::NoLeader, cause, "");
@@ -67,19 +91,36 @@ pub(super) fn outsider_problems(check: &Health) -> Vec<Problem> {
 /// Returns the problem that the `foreign` checks come from other clusters than `health`.
 pub(super) fn cluster_mismatch(health: &Health, foreign: &[&Health]) -> Option<Problem> {
     foreign.first()?;
-    let clusters: BTreeMap<_, _> =
-        foreign.iter().rev().chain([&health]).filter_map(|check| Some((check.cluster_id?, *check))).collect();
+    let clusters: BTreeMap<_, _> = foreign
+        .iter()
+        .rev()
+        .chain([&health])
+        .filter_map(|check| Some((check.cluster_id?, *check)))
+        .collect();
     let describe = |(id, check): (_, &Health)| {
-        let addresses: Vec<&str> =
-            check.members.iter().filter_map(|member| member.address.as_deref()).collect();
+        let addresses: Vec<&str> = check
+            .members
+            .iter()
+            .filter_map(|member| member.address.as_deref())
+            .collect();
         let commit = check.own_report().map_or(Index::ZERO, |own| own.commit);
-        format!("cluster ID {id} has {commit} entries, and members at {}", addresses.join(", "))
+        format!(
+            "cluster ID {id} has {commit} entries, and members at {}",
+            addresses.join(", ")
+        )
     };
     let described: Vec<String> = clusters.into_iter().map(describe).collect();
-    let cause = format!("the endpoints belong to different clusters: {}", described.join("; "));
+    let cause = format!(
+        "the endpoints belong to different clusters: {}",
+        described.join("; ")
+    );
     let remedy = "if the endpoints should be a single cluster, stop the clients, and choose the cluster whose data to keep. Back up the \
                   other cluster, stop its machines, and add them with empty data directories";
-    Some(Problem::new(None, Condition::error(ProblemKind::ClusterMismatch, cause, remedy), health.checked_at))
+    Some(Problem::new(
+        None,
+        Condition::error(ProblemKind::ClusterMismatch, cause, remedy),
+        health.checked_at,
+    ))
 }
 
 /// Returns why a member takes no part, unless a broken link explains that.
@@ -87,11 +128,17 @@ fn absence(health: &Health, member: &MemberHealth, broken: &Pairs) -> Option<Con
     let node = member.node;
     let links = health.reports().filter_map(|report| report.link(node));
     let failures = links.filter_map(|link| link.failure.as_ref());
-    let at = member.address.as_ref().map_or_else(String::new, |address| format!(" at {address}"));
+    let at = member
+        .address
+        .as_ref()
+        .map_or_else(String::new, |address| format!(" at {address}"));
     match &member.contact {
         _ if !peers_of(broken, node).is_empty() => None,
         Contact::Reported(report) => {
-            let cause = report.why_no_leader.as_ref().filter(|_| health.has_leader())?;
+            let cause = report
+                .why_no_leader
+                .as_ref()
+                .filter(|_| health.has_leader())?;
             let cause = format!("node {node} has no leader, although other members do: {cause}");
             Some(Condition::error(ProblemKind::NoLeader, cause, ""))
         }
@@ -102,16 +149,16 @@ fn absence(health: &Health, member: &MemberHealth, broken: &Pairs) -> Option<Con
             "check whether its process is paused or overloaded",
         )),
         // A failed handshake says more than a failed connection.
-        Contact::Silent => {
-            Some(match failures.min_by_key(|(kind, _)| *kind == ProblemKind::MemberUnreachable) {
+        Contact::Silent => Some(
+            match failures.min_by_key(|(kind, _)| *kind == ProblemKind::MemberUnreachable) {
                 Some((kind, reason)) => Condition::warning(*kind, reason, ""),
                 None => Condition::warning(
                     ProblemKind::MemberUnreachable,
                     format!("node {node}{at} is unreachable"),
                     "start it there, or check the network",
                 ),
-            })
-        }
+            },
+        ),
     }
 }
 
@@ -119,7 +166,8 @@ fn broken_link(health: &Health, node: NodeId, peers: &[NodeId]) -> Condition {
     let ends = peers.iter().flat_map(|peer| [(node, *peer), (*peer, node)]);
     let mut failures =
         ends.filter_map(|(from, to)| health.member(from)?.report()?.link(to)?.failure.as_ref());
-    if let Some((kind, reason)) = failures.find(|(kind, _)| *kind != ProblemKind::MemberUnreachable) {
+    if let Some((kind, reason)) = failures.find(|(kind, _)| *kind != ProblemKind::MemberUnreachable)
+    {
         return Condition::warning(*kind, reason, "");
     }
     let cause = match peers {
@@ -127,13 +175,21 @@ fn broken_link(health: &Health, node: NodeId, peers: &[NodeId]) -> Condition {
             "{} both run, but do not reach each other",
             node_list(&[node.min(*peer), node.max(*peer)])
         ),
-        _ => format!("node {node} runs, but has no working connection to {}", node_list(peers)),
+        _ => format!(
+            "node {node} runs, but has no working connection to {}",
+            node_list(peers)
+        ),
     };
     Condition::warning(ProblemKind::BrokenLink, cause, CHECK_NETWORK)
 }
 
 fn lag(member: &MemberHealth) -> Option<Condition> {
-    let MemberHealth { node, lag_entries, unapplied_entries, .. } = member;
+    let MemberHealth {
+        node,
+        lag_entries,
+        unapplied_entries,
+        ..
+    } = member;
     if *lag_entries > 0 {
         return Some(Condition::warning(
             ProblemKind::ReplicationLag,
@@ -152,9 +208,15 @@ fn lag(member: &MemberHealth) -> Option<Condition> {
 
 fn clock_skew(member: &MemberHealth) -> Option<Condition> {
     let skew = approximate(Duration::from_millis(member.clock_skew_ms.unsigned_abs()));
-    let direction = if member.clock_skew_ms > 0 { "ahead of" } else { "behind" };
-    let cause =
-        format!("the wall clock of node {} is {skew} {direction} the other members' clocks", member.node);
+    let direction = if member.clock_skew_ms > 0 {
+        "ahead of"
+    } else {
+        "behind"
+    };
+    let cause = format!(
+        "the wall clock of node {} is {skew} {direction} the other members' clocks",
+        member.node
+    );
     let remedy = "correct the clock, and keep it synchronized with NTP";
     (member.clock_skew_ms != 0).then(|| Condition::warning(ProblemKind::ClockSkew, cause, remedy))
 }
@@ -168,15 +230,27 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
         .reports()
         .filter(|it| it.why_no_leader.is_some())
         .min_by_key(|it| it.node != health.observer)?;
-    let error = |cause: &str, remedy: &str| Some(Condition::error(ProblemKind::NoLeader, cause, remedy));
-    if own.problems.iter().any(|it| it.node == Some(own.node) && explains_absence(it.kind)) {
+    let error =
+        |cause: &str, remedy: &str| Some(Condition::error(ProblemKind::NoLeader, cause, remedy));
+    if own
+        .problems
+        .iter()
+        .any(|it| it.node == Some(own.node) && explains_absence(it.kind))
+    {
         return None;
     }
     if own.last == Index::ZERO || health.voter_sets.is_empty() {
         return error(own.why_no_leader.as_deref()?, "");
     }
-    let voters = health.members.iter().filter(|member| health.is_voter(member.node));
-    let running: Vec<NodeId> = voters.clone().filter(|it| is_running(health, it)).map(|it| it.node).collect();
+    let voters = health
+        .members
+        .iter()
+        .filter(|member| health.is_voter(member.node));
+    let running: Vec<NodeId> = voters
+        .clone()
+        .filter(|it| is_running(health, it))
+        .map(|it| it.node)
+        .collect();
     if health.surplus(&running).is_none() {
         let cause = format!(
             "a majority of the voters must run and reach each other, but {} of the {} voters cannot be reached",
@@ -189,14 +263,29 @@ fn no_leader(health: &Health, broken: &Pairs) -> Option<Condition> {
     }
     let reached = |node| {
         let cut = peers_of(broken, node);
-        running.iter().copied().filter(|voter| !cut.contains(voter)).collect::<Vec<_>>()
+        running
+            .iter()
+            .copied()
+            .filter(|voter| !cut.contains(voter))
+            .collect::<Vec<_>>()
     };
-    let candidates: Vec<NodeId> =
-        running.iter().copied().filter(|it| health.surplus(&reached(*it)).is_some()).collect();
+    let candidates: Vec<NodeId> = running
+        .iter()
+        .copied()
+        .filter(|it| health.surplus(&reached(*it)).is_some())
+        .collect();
     if candidates.is_empty() {
-        return error("a majority of the voters runs, but no voter reaches a majority", CHECK_NETWORK);
+        return error(
+            "a majority of the voters runs, but no voter reaches a majority",
+            CHECK_NETWORK,
+        );
     }
-    let last = |node| health.member(node).and_then(MemberHealth::report).map(|report| report.last);
+    let last = |node| {
+        health
+            .member(node)
+            .and_then(MemberHealth::report)
+            .map(|report| report.last)
+    };
     let can_win = |candidate: &NodeId| {
         let mut votes = reached(*candidate);
         votes.retain(|voter| last(*candidate).is_none() || last(*voter) <= last(*candidate));
@@ -219,31 +308,59 @@ fn version_skew(health: &Health) -> Option<Condition> {
     let describe = |report: Option<&MemberReport>| match report
         .and_then(|it| Some((it.version.as_ref()?, it.machine_version)))
     {
-        Some((version, machine)) => format!("quorate {version} with version {machine} of the state machine"),
+        Some((version, machine)) => {
+            format!("quorate {version} with version {machine} of the state machine")
+        }
         None => "an earlier release".to_owned(),
     };
     let mut versions: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
-    for member in health.members.iter().filter(|member| member.contact != Contact::Silent) {
-        versions.entry(describe(member.report())).or_default().push(member.node);
+    for member in health
+        .members
+        .iter()
+        .filter(|member| member.contact != Contact::Silent)
+    {
+        versions
+            .entry(describe(member.report()))
+            .or_default()
+            .push(member.node);
     }
-    let described: Vec<String> =
-        versions.iter().map(|(version, nodes)| format!("{version} on {}", node_list(nodes))).collect();
-    let cause = format!("the members run different versions: {}", described.join("; "));
-    (versions.len() > 1)
-        .then(|| Condition::warning(ProblemKind::VersionSkew, cause, "finish the upgrade, or roll it back"))
+    let described: Vec<String> = versions
+        .iter()
+        .map(|(version, nodes)| format!("{version} on {}", node_list(nodes)))
+        .collect();
+    let cause = format!(
+        "the members run different versions: {}",
+        described.join("; ")
+    );
+    (versions.len() > 1).then(|| {
+        Condition::warning(
+            ProblemKind::VersionSkew,
+            cause,
+            "finish the upgrade, or roll it back",
+        )
+    })
 }
 
 fn zone_majority(health: &Health) -> Option<Condition> {
-    let voters = health.members.iter().filter(|member| health.is_voter(member.node));
+    let voters = health
+        .members
+        .iter()
+        .filter(|member| health.is_voter(member.node));
     let voter_count = voters.clone().count();
     let mut zones: BTreeMap<&str, Vec<NodeId>> = BTreeMap::new();
     for (zone, node) in voters.filter_map(|member| Some((member.zone.as_deref()?, member.node))) {
         zones.entry(zone).or_default().push(node);
     }
-    let (zone, nodes) = zones.iter().find(|(_, nodes)| nodes.len() > 1 && nodes.len() * 2 > voter_count)?;
+    let (zone, nodes) = zones
+        .iter()
+        .find(|(_, nodes)| nodes.len() > 1 && nodes.len() * 2 > voter_count)?;
     let cause = format!(
         "zone {zone:?} has a majority of the voters, {}, so the cluster stops if that zone fails",
         node_list(nodes)
     );
-    Some(Condition::warning(ProblemKind::ZoneMajority, cause, "spread the voters over at least 3 zones"))
+    Some(Condition::warning(
+        ProblemKind::ZoneMajority,
+        cause,
+        "spread the voters over at least 3 zones",
+    ))
 }

@@ -22,15 +22,28 @@ impl Health {
         let to_value = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let own = self.own_report();
         let (disk, member) = (own.and_then(|own| own.disk), self.member(self.observer));
-        let expiry = own.and_then(|own| own.certificates.iter().map(|it| it.not_after.0 / 1000).min());
+        let expiry = own.and_then(|own| {
+            own.certificates
+                .iter()
+                .map(|it| it.not_after.0 / 1000)
+                .min()
+        });
         let plain = [
             (
                 "quorate_lag_entries",
                 "Committed entries that this node lacks.",
                 member.map(|it| it.lag_entries),
             ),
-            ("quorate_data_bytes", "Size of the log and the snapshots.", disk.map(|disk| disk.data_bytes)),
-            ("quorate_disk_free_bytes", "Free space on the log's disk.", disk.map(|disk| disk.free_bytes)),
+            (
+                "quorate_data_bytes",
+                "Size of the log and the snapshots.",
+                disk.map(|disk| disk.data_bytes),
+            ),
+            (
+                "quorate_disk_free_bytes",
+                "Free space on the log's disk.",
+                disk.map(|disk| disk.free_bytes),
+            ),
             (
                 "quorate_disk_capacity_bytes",
                 "Size of the log's file system.",
@@ -42,12 +55,23 @@ impl Health {
                 expiry,
             ),
         ];
-        let gauge = |name, help, value| HealthGauge { name, help, samples: vec![(Vec::new(), value)] };
-        let tolerated = self.failures_tolerated().map_or(-1, |failures| to_value(failures as u64));
+        let gauge = |name, help, value| HealthGauge {
+            name,
+            help,
+            samples: vec![(Vec::new(), value)],
+        };
+        let tolerated = self
+            .failures_tolerated()
+            .map_or(-1, |failures| to_value(failures as u64));
         let help = "Further voters that may fail; -1 if less than a majority is healthy.";
-        let mut gauges = vec![self.problem_gauge(), gauge("quorate_failures_tolerated", help, tolerated)];
+        let mut gauges = vec![
+            self.problem_gauge(),
+            gauge("quorate_failures_tolerated", help, tolerated),
+        ];
         gauges.extend(
-            plain.into_iter().filter_map(|(name, help, value)| Some(gauge(name, help, to_value(value?)))),
+            plain
+                .into_iter()
+                .filter_map(|(name, help, value)| Some(gauge(name, help, to_value(value?)))),
         );
         gauges
     }
@@ -56,11 +80,21 @@ impl Health {
         let severities = [(Severity::Error, "error"), (Severity::Warning, "warning")];
         let samples = ProblemKind::ALL.iter().flat_map(|kind| {
             severities.map(|(severity, name)| {
-                let problems = self.problems.iter().filter(|it| it.kind == *kind && it.severity == severity);
-                (vec![("kind", kind.name()), ("severity", name)], problems.map(|_| 1).sum())
+                let problems = self
+                    .problems
+                    .iter()
+                    .filter(|it| it.kind == *kind && it.severity == severity);
+                (
+                    vec![("kind", kind.name()), ("severity", name)],
+                    problems.map(|_| 1).sum(),
+                )
             })
         });
         let help = "Current problems of the cluster, as this node sees them.";
-        HealthGauge { name: "quorate_problems", help, samples: samples.collect() }
+        HealthGauge {
+            name: "quorate_problems",
+            help,
+            samples: samples.collect(),
+        }
     }
 }

@@ -15,9 +15,10 @@ pub(super) fn is_running(health: &Health, member: &MemberHealth) -> bool {
     match &member.contact {
         Contact::Reported(report) => report.problem(ProblemKind::Stopped).is_none(),
         Contact::Connected { .. } => true,
-        Contact::Silent => {
-            health.reports().filter_map(|it| it.link(member.node)).any(super::Link::shows_running_peer)
-        }
+        Contact::Silent => health
+            .reports()
+            .filter_map(|it| it.link(member.node))
+            .any(super::Link::shows_running_peer),
     }
 }
 
@@ -26,7 +27,10 @@ pub(super) fn broken_links(health: &Health) -> Pairs {
     let mut broken = Pairs::new();
     for report in health.reports() {
         for link in &report.links {
-            let Some(peer) = health.member(link.peer).filter(|peer| is_running(health, peer)) else {
+            let Some(peer) = health
+                .member(link.peer)
+                .filter(|peer| is_running(health, peer))
+            else {
                 continue;
             };
             // A silent peer cannot report that its own connection fails.
@@ -54,13 +58,28 @@ pub(super) fn attribute(mut pairs: Pairs) -> Vec<(NodeId, Vec<NodeId>)> {
 
 /// Returns the members that are paired with `node`.
 pub(super) fn peers_of(pairs: &Pairs, node: NodeId) -> Vec<NodeId> {
-    pairs.iter().filter_map(|&(a, b)| if a == node { Some(b) } else { (b == node).then_some(a) }).collect()
+    pairs
+        .iter()
+        .filter_map(|&(a, b)| {
+            if a == node {
+                Some(b)
+            } else {
+                (b == node).then_some(a)
+            }
+        })
+        .collect()
 }
 
 /// Returns voters other than `excluded` that could take over, and that are all connected to each other.
 pub(super) fn fit_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeId> {
-    let voters = health.members.iter().filter(|it| health.is_voter(it.node) && Some(it.node) != excluded);
-    let mut fit: Vec<NodeId> = voters.filter(|it| is_fit(health, it)).map(|it| it.node).collect();
+    let voters = health
+        .members
+        .iter()
+        .filter(|it| health.is_voter(it.node) && Some(it.node) != excluded);
+    let mut fit: Vec<NodeId> = voters
+        .filter(|it| is_fit(health, it))
+        .map(|it| it.node)
+        .collect();
     let mut broken = broken_links(health);
     broken.retain(|(a, b)| fit.contains(a) && fit.contains(b));
     for (node, _) in attribute(broken) {
@@ -72,7 +91,8 @@ pub(super) fn fit_voters(health: &Health, excluded: Option<NodeId>) -> Vec<NodeI
 fn is_fit(health: &Health, member: &MemberHealth) -> bool {
     let problems = health.reports().flat_map(|report| &report.problems);
     let mut own = problems.filter(|problem| problem.node == Some(member.node));
-    let is_disabled = own.any(|it| it.severity == Severity::Error || it.kind == ProblemKind::StoreRefused);
+    let is_disabled =
+        own.any(|it| it.severity == Severity::Error || it.kind == ProblemKind::StoreRefused);
     let takes_part = match &member.contact {
         Contact::Reported(report) => report.has_leader(),
         Contact::Connected { is_lag_known } => *is_lag_known,

@@ -27,20 +27,39 @@ pub(crate) struct SlowSyncs {
 impl SlowSyncs {
     /// Records a sync that has just ended.
     pub(crate) fn record(&mut self, now: Time, latency: Duration, config: &NodeConfig) {
-        let count = if latency > config.sync_latency_max { self.count.saturating_add(1) } else { 0 };
-        *self = Self { count, latency, ended_at: now };
+        let count = if latency > config.sync_latency_max {
+            self.count.saturating_add(1)
+        } else {
+            0
+        };
+        *self = Self {
+            count,
+            latency,
+            ended_at: now,
+        };
     }
 
     /// Returns the condition of a slow disk. `in_flight` is the time for which the current sync has run.
-    pub(crate) fn condition(&self, now: Time, in_flight: Duration, config: &NodeConfig) -> Option<Condition> {
+    pub(crate) fn condition(
+        &self,
+        now: Time,
+        in_flight: Duration,
+        config: &NodeConfig,
+    ) -> Option<Condition> {
         let remedy = "check the disk, and move other load away from it";
         if in_flight > config.sync_latency_max.max(config.election_timeout_min) {
-            let cause = format!("its disk has not completed a sync for {}", approximate(in_flight));
+            let cause = format!(
+                "its disk has not completed a sync for {}",
+                approximate(in_flight)
+            );
             return Some(Condition::error(ProblemKind::SlowSync, cause, remedy));
         }
         let is_recent = now.since(self.ended_at) < SLOW_SYNC_EXPIRY;
         (self.count >= SLOW_SYNCS_MIN && is_recent).then(|| {
-            let cause = format!("its disk is slow: the last sync took {}", approximate(self.latency));
+            let cause = format!(
+                "its disk is slow: the last sync took {}",
+                approximate(self.latency)
+            );
             Condition::warning(ProblemKind::SlowSync, cause, remedy)
         })
     }
@@ -49,25 +68,47 @@ impl SlowSyncs {
 /// Returns the condition of a log that refuses writes.
 pub(crate) fn disk_full() -> Condition {
     let remedy = "free space or enlarge the disk; the node then accepts writes again";
-    Condition::error(ProblemKind::DiskFull, "its disk is full, so it refuses writes", remedy)
+    Condition::error(
+        ProblemKind::DiskFull,
+        "its disk is full, so it refuses writes",
+        remedy,
+    )
 }
 
 /// Adds the findings to `report`, with the problems that follow from them.
 pub(crate) fn add_findings(report: &mut MemberReport, findings: Findings, config: &NodeConfig) {
-    let Findings { mut conditions, disk, mut certificates, client_address, .. } = findings;
-    if conditions.iter().all(|condition| condition.kind != ProblemKind::DiskFull) {
+    let Findings {
+        mut conditions,
+        disk,
+        mut certificates,
+        client_address,
+        ..
+    } = findings;
+    if conditions
+        .iter()
+        .all(|condition| condition.kind != ProblemKind::DiskFull)
+    {
         conditions.extend(disk.and_then(|disk| disk_low(disk, config)));
     }
-    certificates.iter_mut().for_each(|certificate| truncate(&mut certificate.name));
+    certificates
+        .iter_mut()
+        .for_each(|certificate| truncate(&mut certificate.name));
     certificates.sort_by(|a, b| (a.not_after, &a.name).cmp(&(b.not_after, &b.name)));
     certificates.dedup();
     certificates.truncate(FINDINGS_MAX);
-    conditions.extend(certificates.iter().filter_map(|it| certificate_expiry(it, report.wall, config)));
+    conditions.extend(
+        certificates
+            .iter()
+            .filter_map(|it| certificate_expiry(it, report.wall, config)),
+    );
     conditions.sort_by_key(|condition| condition.severity);
-    let problems =
-        conditions.into_iter().take(FINDINGS_MAX).map(|it| own_problem(report.node, it, report.wall));
+    let problems = conditions
+        .into_iter()
+        .take(FINDINGS_MAX)
+        .map(|it| own_problem(report.node, it, report.wall));
     report.problems.extend(problems.collect::<Vec<_>>());
-    (report.disk, report.certificates, report.client_address) = (disk, certificates, client_address);
+    (report.disk, report.certificates, report.client_address) =
+        (disk, certificates, client_address);
 }
 
 fn own_problem(node: NodeId, mut condition: Condition, now: LogTime) -> Problem {
@@ -75,17 +116,30 @@ fn own_problem(node: NodeId, mut condition: Condition, now: LogTime) -> Problem 
     if affected.is_some() {
         condition.cause = format!("node {node}: {}", condition.cause);
     }
-    [&mut condition.cause, &mut condition.remedy, &mut condition.subject].into_iter().for_each(truncate);
+    [
+        &mut condition.cause,
+        &mut condition.remedy,
+        &mut condition.subject,
+    ]
+    .into_iter()
+    .for_each(truncate);
     Problem::new(affected, condition, now)
 }
 
 /// A snapshot needs about as much space as the data has. The share of the capacity keeps a small, empty volume from being a problem.
 fn disk_low(disk: DiskUsage, config: &NodeConfig) -> Option<Condition> {
-    let needed = config.disk_free_bytes_min.saturating_add(disk.data_bytes).min(disk.capacity_bytes / 5);
+    let needed = config
+        .disk_free_bytes_min
+        .saturating_add(disk.data_bytes)
+        .min(disk.capacity_bytes / 5);
     (disk.free_bytes < needed).then(|| {
         let (free, capacity) = (byte_size(disk.free_bytes), byte_size(disk.capacity_bytes));
         let cause = format!("its disk has only {free} of {capacity} free");
-        Condition::warning(ProblemKind::DiskLow, cause, "free space or enlarge the disk")
+        Condition::warning(
+            ProblemKind::DiskLow,
+            cause,
+            "free space or enlarge the disk",
+        )
     })
 }
 
@@ -95,18 +149,35 @@ fn certificate_expiry(
     now: LogTime,
     config: &NodeConfig,
 ) -> Option<Condition> {
-    let CertificateValidity { name, not_before, not_after } = certificate;
-    let between = |earlier: LogTime, later: LogTime| Duration::from_millis(later.millis_since(earlier));
-    let (kind, remedy) = (ProblemKind::CertificateExpiry, "renew the certificate, and reload it");
+    let CertificateValidity {
+        name,
+        not_before,
+        not_after,
+    } = certificate;
+    let between =
+        |earlier: LogTime, later: LogTime| Duration::from_millis(later.millis_since(earlier));
+    let (kind, remedy) = (
+        ProblemKind::CertificateExpiry,
+        "renew the certificate, and reload it",
+    );
     let condition = if now > *not_after {
         let age = approximate(between(*not_after, now));
-        Condition::error(kind, format!("{name} expired {age} ago, so new connections fail"), remedy)
+        Condition::error(
+            kind,
+            format!("{name} expired {age} ago, so new connections fail"),
+            remedy,
+        )
     } else if between(now, *not_after)
-        < config.certificate_validity_min.min(between(*not_before, *not_after) / 4)
+        < config
+            .certificate_validity_min
+            .min(between(*not_before, *not_after) / 4)
     {
         Condition::warning(
             kind,
-            format!("{name} expires in {}", approximate(between(now, *not_after))),
+            format!(
+                "{name} expires in {}",
+                approximate(between(now, *not_after))
+            ),
             remedy,
         )
     } else {

@@ -113,18 +113,29 @@ impl Health {
             .iter()
             .partition(|check| check.cluster_id.is_none() || check.cluster_id == merged.cluster_id);
         for member in own.iter().flat_map(|check| &check.members) {
-            let Some(known) = merged.members.iter_mut().find(|known| known.node == member.node) else {
+            let Some(known) = merged
+                .members
+                .iter_mut()
+                .find(|known| known.node == member.node)
+            else {
                 continue;
             };
-            known.client_address = known.client_address.take().or_else(|| member.client_address.clone());
+            known.client_address = known
+                .client_address
+                .take()
+                .or_else(|| member.client_address.clone());
             if known.report().is_none() && member.report().is_some() {
-                *known =
-                    MemberHealth { lag_entries: known.lag_entries.max(member.lag_entries), ..member.clone() };
+                *known = MemberHealth {
+                    lag_entries: known.lag_entries.max(member.lag_entries),
+                    ..member.clone()
+                };
             }
         }
         let mut problems = assessment::problems(&merged);
         // A node that is not a member has problems of its own, such as its removal.
-        let outsiders = own.iter().filter(|check| merged.member(check.observer).is_none());
+        let outsiders = own
+            .iter()
+            .filter(|check| merged.member(check.observer).is_none());
         problems.extend(outsiders.flat_map(|check| assessment::outsider_problems(check)));
         problems.extend(assessment::cluster_mismatch(&merged, &foreign));
         let mut start_times = BTreeMap::new();
@@ -133,9 +144,14 @@ impl Health {
             *since = problem.since.min(*since);
         }
         // Only the members know how long the versions have differed.
-        problems.retain(|it| it.kind != ProblemKind::VersionSkew || start_times.contains_key(&it.key()));
+        problems.retain(|it| {
+            it.kind != ProblemKind::VersionSkew || start_times.contains_key(&it.key())
+        });
         for problem in &mut problems {
-            problem.since = start_times.get(&problem.key()).copied().unwrap_or(problem.since);
+            problem.since = start_times
+                .get(&problem.key())
+                .copied()
+                .unwrap_or(problem.since);
         }
         problem::sort(&mut problems);
         merged.problems = problems;
@@ -149,7 +165,9 @@ impl Health {
 
     /// Returns whether `node` votes.
     pub fn is_voter(&self, node: NodeId) -> bool {
-        self.voter_sets.iter().any(|(voters, _)| voters.contains(&node))
+        self.voter_sets
+            .iter()
+            .any(|(voters, _)| voters.contains(&node))
     }
 
     /// Returns the voters that could take over. A voter is fit if it responds, has no problem of the severity `Error`, has committed and
@@ -196,14 +214,25 @@ impl Health {
     /// Returns by how many voters `nodes` exceed the quorum of each set of voters.
     fn surplus(&self, nodes: &[NodeId]) -> Option<usize> {
         let surplus = |(voters, quorum): &(Vec<NodeId>, usize)| {
-            voters.iter().filter(|voter| nodes.contains(voter)).count().checked_sub(*quorum)
+            voters
+                .iter()
+                .filter(|voter| nodes.contains(voter))
+                .count()
+                .checked_sub(*quorum)
         };
         self.voter_sets.iter().map(surplus).min().flatten()
     }
 
     /// Returns a sort key for how current the observer's view is.
     fn authority(&self) -> impl Ord + use<> {
-        let rank = |own: &MemberReport| (own.has_leader(), own.term, own.role == Role::Leader, own.commit);
+        let rank = |own: &MemberReport| {
+            (
+                own.has_leader(),
+                own.term,
+                own.role == Role::Leader,
+                own.commit,
+            )
+        };
         self.own_report().map(rank)
     }
 }

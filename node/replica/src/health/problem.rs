@@ -33,8 +33,23 @@ pub(crate) type ProblemKey = (ProblemKind, Option<NodeId>, String);
 
 impl Problem {
     pub(crate) fn new(node: Option<NodeId>, condition: Condition, since: LogTime) -> Self {
-        let Condition { kind, severity, subject, cause, remedy, .. } = condition;
-        Self { kind, severity, node, subject, since, cause: sentence(&cause), remedy: sentence(&remedy) }
+        let Condition {
+            kind,
+            severity,
+            subject,
+            cause,
+            remedy,
+            ..
+        } = condition;
+        Self {
+            kind,
+            severity,
+            node,
+            subject,
+            since,
+            cause: sentence(&cause),
+            remedy: sentence(&remedy),
+        }
     }
 
     pub(crate) fn key(&self) -> ProblemKey {

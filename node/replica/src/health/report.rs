@@ -2,7 +2,8 @@
 
 use consensus_api::health::{CertificateValidity, Condition, DiskUsage, ProblemKind};
 use consensus_api::{
-    ClusterId, ConnectionState, Index, LogTime, MessageError, NodeId, PeerConnection, PeerRefusalKind, Role,
+    ClusterId, ConnectionState, Index, LogTime, MessageError, NodeId, PeerConnection,
+    PeerRefusalKind, Role,
 };
 use serde::{Deserialize, Serialize};
 
@@ -79,9 +80,13 @@ impl Link {
         let reach = connection.reach;
         Self {
             peer: connection.peer,
-            is_outbound_open: (reach != ConnectionState::Untried).then_some(reach == ConnectionState::Open),
+            is_outbound_open: (reach != ConnectionState::Untried)
+                .then_some(reach == ConnectionState::Open),
             is_inbound_open: connection.calls,
-            failure: connection.refusal.as_ref().map(|it| (kind(it.kind), it.reason.to_string())),
+            failure: connection
+                .refusal
+                .as_ref()
+                .map(|it| (kind(it.kind), it.reason.to_string())),
         }
     }
 
@@ -94,7 +99,10 @@ impl Link {
 impl MemberReport {
     /// Returns the part of a report that follows from the member's status.
     pub(crate) fn from_status(status: &Status, wall: LogTime) -> Self {
-        let to_members = status.connections.iter().filter(|it| status.membership.contains(it.peer));
+        let to_members = status
+            .connections
+            .iter()
+            .filter(|it| status.membership.contains(it.peer));
         Self {
             node: status.node,
             cluster_id: None,
@@ -126,7 +134,9 @@ impl MemberReport {
 
     /// Returns the member's own problem of this kind, if it has one.
     pub fn problem(&self, kind: ProblemKind) -> Option<&Problem> {
-        self.problems.iter().find(|problem| problem.kind == kind && problem.node == Some(self.node))
+        self.problems
+            .iter()
+            .find(|problem| problem.kind == kind && problem.node == Some(self.node))
     }
 
     pub(crate) fn link(&self, peer: NodeId) -> Option<&Link> {
@@ -148,19 +158,34 @@ fn problems_in(status: &Status, now: LogTime) -> Vec<Problem> {
     let node = status.node;
     let own = |condition| Problem::new(Some(node), condition, now);
     if let Some(cause) = &status.stopped {
-        let (cause, remedy) =
-            (format!("node {node} has stopped: {cause}"), "once that is fixed, restart the process");
+        let (cause, remedy) = (
+            format!("node {node} has stopped: {cause}"),
+            "once that is fixed, restart the process",
+        );
         return vec![own(Condition::error(ProblemKind::Stopped, cause, remedy))];
     }
-    let removed = status
-        .removed
-        .map(|removal| own(Condition::error(ProblemKind::Removed, format!("node {node}: {removal}"), "")));
+    let removed = status.removed.map(|removal| {
+        own(Condition::error(
+            ProblemKind::Removed,
+            format!("node {node}: {removal}"),
+            "",
+        ))
+    });
     let refused = status.refused_stores.iter().map(|refusal| {
-        let new = if refusal.node == node { Condition::error } else { Condition::warning };
-        Problem::new(Some(refusal.node), new(ProblemKind::StoreRefused, refusal.to_string(), ""), now)
+        let new = if refusal.node == node {
+            Condition::error
+        } else {
+            Condition::warning
+        };
+        Problem::new(
+            Some(refusal.node),
+            new(ProblemKind::StoreRefused, refusal.to_string(), ""),
+            now,
+        )
     });
     let snapshot = status.snapshot_failure().map(|cause| {
-        let cause = format!("node {node} cannot take a snapshot, so its log keeps growing: {cause}");
+        let cause =
+            format!("node {node} cannot take a snapshot, so its log keeps growing: {cause}");
         own(Condition::warning(
             ProblemKind::SnapshotFailed,
             cause,

@@ -40,7 +40,13 @@ pub(crate) type KnownPeers = BTreeMap<NodeId, KnownPeer>;
 
 impl Survey {
     pub(crate) const fn new(id: u64, now: Time) -> Self {
-        Self { id, started_at: now, target: Index::ZERO, voters_needed: None, reports: BTreeMap::new() }
+        Self {
+            id,
+            started_at: now,
+            target: Index::ZERO,
+            voters_needed: None,
+            reports: BTreeMap::new(),
+        }
     }
 
     /// Records a report. `now` and `wall` are the observer's clocks.
@@ -51,7 +57,10 @@ impl Survey {
         // The member read its clock between the start of the survey and now.
         let elapsed = i64::try_from(now.since(self.started_at).as_millis()).unwrap_or(i64::MAX);
         let offset = report.wall.0.wrapping_sub(wall.0).cast_signed();
-        self.reports.insert(report.node, (report, [offset, offset.saturating_add(elapsed)]));
+        self.reports.insert(
+            report.node,
+            (report, [offset, offset.saturating_add(elapsed)]),
+        );
     }
 
     /// Returns whether the survey still waits for `node`.
@@ -76,16 +85,25 @@ impl Survey {
         let mut nodes: Vec<NodeId> = membership.members().chain([status.node]).collect();
         nodes.sort_unstable();
         nodes.dedup();
-        let voter_sets = [(membership.voters(), self.voters_needed), (membership.outgoing(), None)]
-            .into_iter()
-            .filter(|(voters, _)| !voters.is_empty())
-            .map(|(voters, needed)| (voters.to_vec(), needed.unwrap_or(majority(voters.len()))));
+        let voter_sets = [
+            (membership.voters(), self.voters_needed),
+            (membership.outgoing(), None),
+        ]
+        .into_iter()
+        .filter(|(voters, _)| !voters.is_empty())
+        .map(|(voters, needed)| (voters.to_vec(), needed.unwrap_or(majority(voters.len()))));
         let mut health = Health {
             cluster: String::new(),
-            cluster_id: self.reports.get(&status.node).and_then(|(own, _)| own.cluster_id),
+            cluster_id: self
+                .reports
+                .get(&status.node)
+                .and_then(|(own, _)| own.cluster_id),
             observer: status.node,
             checked_at: wall,
-            members: nodes.into_iter().map(|node| self.member(node, status, peers, skew_max)).collect(),
+            members: nodes
+                .into_iter()
+                .map(|node| self.member(node, status, peers, skew_max))
+                .collect(),
             problems: Vec::new(),
             warnings: Vec::new(),
             voter_sets: voter_sets.collect(),
@@ -94,33 +112,46 @@ impl Survey {
         health
     }
 
-    fn member(&self, node: NodeId, status: &Status, peers: &KnownPeers, skew_max: Duration) -> MemberHealth {
+    fn member(
+        &self,
+        node: NodeId,
+        status: &Status,
+        peers: &KnownPeers,
+        skew_max: Duration,
+    ) -> MemberHealth {
         let report = self.reports.get(&node).map(|(report, _)| report);
-        let connection = status.connections.iter().find(|connection| connection.peer == node);
+        let connection = status
+            .connections
+            .iter()
+            .find(|connection| connection.peer == node);
         let address = status
             .membership
             .address(node)
             .or_else(|| Some(&connection?.address))
             .or_else(|| report?.address.as_deref());
-        let address = address.filter(|address| !address.is_empty()).map(str::to_owned);
+        let address = address
+            .filter(|address| !address.is_empty())
+            .map(str::to_owned);
         let known = peers.get(&node).cloned().unwrap_or_default();
-        let (client_address, zone) = report
-            .map_or((known.client_address, known.zone), |it| (it.client_address.clone(), it.zone.clone()));
+        let (client_address, zone) = report.map_or((known.client_address, known.zone), |it| {
+            (it.client_address.clone(), it.zone.clone())
+        });
         let is_connected = match connection {
             Some(connection) => connection.reach == ConnectionState::Open && connection.calls,
             None => known.supports_health == Some(false),
         };
         let contact = match report {
             Some(report) => Contact::Reported(Box::new(report.clone())),
-            None if is_connected && known.supports_health != Some(true) => {
-                Contact::Connected { is_lag_known: status.peers.iter().any(|progress| progress.peer == node) }
-            }
+            None if is_connected && known.supports_health != Some(true) => Contact::Connected {
+                is_lag_known: status.peers.iter().any(|progress| progress.peer == node),
+            },
             None => Contact::Silent,
         };
         let behind = |index: Index, of: Index| of.0.saturating_sub(index.0);
         MemberHealth {
             node,
-            client_address: client_address.and_then(|client| reachable_address(&client, address.as_deref())),
+            client_address: client_address
+                .and_then(|client| reachable_address(&client, address.as_deref())),
             address,
             zone,
             lag_entries: match &contact {
@@ -128,7 +159,8 @@ impl Survey {
                 Contact::Connected { .. } => self.known_lag(node, status),
                 Contact::Silent => 0,
             },
-            unapplied_entries: report.map_or(0, |it| behind(it.applied, it.commit.min(self.target))),
+            unapplied_entries: report
+                .map_or(0, |it| behind(it.applied, it.commit.min(self.target))),
             clock_skew_ms: self
                 .clock_skew(node)
                 .filter(|ms| u128::from(ms.unsigned_abs()) > skew_max.as_millis())
@@ -140,7 +172,9 @@ impl Survey {
     /// Returns the entries that `node` lacks according to the observer, which only a leader knows.
     fn known_lag(&self, node: NodeId, status: &Status) -> u64 {
         let progress = status.peers.iter().find(|progress| progress.peer == node);
-        progress.map_or(0, |progress| self.target.0.saturating_sub(progress.matched.0))
+        progress.map_or(0, |progress| {
+            self.target.0.saturating_sub(progress.matched.0)
+        })
     }
 
     /// Returns the smallest possible offset of the wall clock of `node` from the median, in milliseconds.
@@ -159,16 +193,34 @@ pub(super) fn from_status(status: &Status, committed: Index, now: LogTime) -> He
     survey.record(MemberReport::from_status(status, now), Time::ZERO, now);
     survey.target = committed;
     // Without connection states, nothing shows that a member is absent.
-    let unasked = KnownPeer { supports_health: Some(false), ..KnownPeer::default() };
-    let running_peers = status.membership.members().filter(|_| status.stopped.is_none());
-    let mut health =
-        survey.finish(status, &running_peers.map(|it| (it, unasked.clone())).collect(), Duration::MAX, now);
-    health.warnings = status.notes.iter().map(|note| (LogTime::ZERO, note.clone())).collect();
+    let unasked = KnownPeer {
+        supports_health: Some(false),
+        ..KnownPeer::default()
+    };
+    let running_peers = status
+        .membership
+        .members()
+        .filter(|_| status.stopped.is_none());
+    let mut health = survey.finish(
+        status,
+        &running_peers.map(|it| (it, unasked.clone())).collect(),
+        Duration::MAX,
+        now,
+    );
+    health.warnings = status
+        .notes
+        .iter()
+        .map(|note| (LogTime::ZERO, note.clone()))
+        .collect();
     health
 }
 
 fn reach(status: &Status, node: NodeId) -> Option<ConnectionState> {
-    status.connections.iter().find(|connection| connection.peer == node).map(|connection| connection.reach)
+    status
+        .connections
+        .iter()
+        .find(|connection| connection.peer == node)
+        .map(|connection| connection.reach)
 }
 
 fn supports_health(peers: &KnownPeers, node: NodeId) -> Option<bool> {

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use consensus_api::health::{CertificateValidity, Condition, DiskUsage, Findings, ProblemKind, Severity};
+use consensus_api::health::{
+    CertificateValidity, Condition, DiskUsage, Findings, ProblemKind, Severity,
+};
 use consensus_api::{ConnectionState, Index, LogTime, NodeId, PeerProgress, Role, Time};
 use proptest::prelude::*;
 
@@ -18,9 +20,23 @@ const NOW: LogTime = LogTime(1000 * DAY_MS);
 /// Returns the status of `node` in a cluster of 3 connected members that node 1 leads.
 fn status(node: u64) -> Status {
     let mut status = crate::status::tests::status(ConnectionState::Open);
-    status.connections.iter_mut().for_each(|connection| connection.calls = true);
-    status.connections.iter_mut().filter(|it| it.peer.0 == node).for_each(|it| it.peer = NodeId(1));
-    let (role, index) = (if node == 1 { Role::Leader } else { Role::Follower }, Index(9));
+    status
+        .connections
+        .iter_mut()
+        .for_each(|connection| connection.calls = true);
+    status
+        .connections
+        .iter_mut()
+        .filter(|it| it.peer.0 == node)
+        .for_each(|it| it.peer = NodeId(1));
+    let (role, index) = (
+        if node == 1 {
+            Role::Leader
+        } else {
+            Role::Follower
+        },
+        Index(9),
+    );
     Status {
         node: NodeId(node),
         role,
@@ -33,7 +49,10 @@ fn status(node: u64) -> Status {
 }
 
 fn report_with(find: impl FnOnce(&mut Findings)) -> MemberReport {
-    let (mut report, mut findings) = (MemberReport::from_status(&status(1), NOW), Findings::default());
+    let (mut report, mut findings) = (
+        MemberReport::from_status(&status(1), NOW),
+        Findings::default(),
+    );
     find(&mut findings);
     add_findings(&mut report, findings, &NodeConfig::default());
     report
@@ -44,19 +63,41 @@ fn certificate_is_reported_in_last_30_days_or_last_quarter() {
     let severity = |age_hours: u64, lifetime_hours: u64| {
         let not_before = LogTime(NOW.0 - age_hours * 3_600_000);
         let not_after = LogTime(not_before.0 + lifetime_hours * 3_600_000);
-        let certificate = CertificateValidity { name: "the certificate".to_owned(), not_before, not_after };
-        report_with(|findings| findings.certificates.push(certificate)).problems.first().map(|it| it.severity)
+        let certificate = CertificateValidity {
+            name: "the certificate".to_owned(),
+            not_before,
+            not_after,
+        };
+        report_with(|findings| findings.certificates.push(certificate))
+            .problems
+            .first()
+            .map(|it| it.severity)
     };
     let (warning, error) = (Some(Severity::Warning), Some(Severity::Error));
-    assert_eq!([334, 336, 366].map(|days| severity(days * 24, 365 * 24)), [None, warning, error]);
-    assert_eq!([17, 19, 25].map(|hours| severity(hours, 24)), [None, warning, error]);
+    assert_eq!(
+        [334, 336, 366].map(|days| severity(days * 24, 365 * 24)),
+        [None, warning, error]
+    );
+    assert_eq!(
+        [17, 19, 25].map(|hours| severity(hours, 24)),
+        [None, warning, error]
+    );
 }
 
 #[test]
 fn cluster_wide_condition_names_no_member() {
-    let condition = Condition::error(ProblemKind::PartitionUnavailable, "1 partition has no leader", "");
-    let problem = report_with(|findings| findings.conditions.push(condition)).problems.remove(0);
-    assert_eq!((problem.node, problem.cause.as_str()), (None, "1 partition has no leader."));
+    let condition = Condition::error(
+        ProblemKind::PartitionUnavailable,
+        "1 partition has no leader",
+        "",
+    );
+    let problem = report_with(|findings| findings.conditions.push(condition))
+        .problems
+        .remove(0);
+    assert_eq!(
+        (problem.node, problem.cause.as_str()),
+        (None, "1 partition has no leader.")
+    );
 }
 
 #[test]
@@ -67,10 +108,17 @@ fn disk_is_low_below_data_size_plus_minimum_and_one_fifth() {
             free_bytes: free_bytes << 20,
             capacity_bytes: capacity_bytes << 20,
         };
-        report_with(|findings| findings.disk = Some(disk)).problem(ProblemKind::DiskLow).is_some()
+        report_with(|findings| findings.disk = Some(disk))
+            .problem(ProblemKind::DiskLow)
+            .is_some()
     };
     assert_eq!(
-        [[0, 2047, 100_000], [0, 2048, 100_000], [5000, 7000, 100_000]].map(is_low),
+        [
+            [0, 2047, 100_000],
+            [0, 2048, 100_000],
+            [5000, 7000, 100_000]
+        ]
+        .map(is_low),
         [true, false, true]
     );
     assert_eq!([[0, 199, 1000], [0, 200, 1000]].map(is_low), [true, false]);
@@ -78,12 +126,25 @@ fn disk_is_low_below_data_size_plus_minimum_and_one_fifth() {
 
 #[test]
 fn slow_syncs_count_in_a_row_and_expire() {
-    let (config, mut syncs, slow) = (NodeConfig::default(), SlowSyncs::default(), Duration::from_millis(600));
+    let (config, mut syncs, slow) = (
+        NodeConfig::default(),
+        SlowSyncs::default(),
+        Duration::from_millis(600),
+    );
     let is_slow = |syncs: &SlowSyncs, seconds| {
-        syncs.condition(Time::ZERO + Duration::from_secs(seconds), Duration::ZERO, &config).is_some()
+        syncs
+            .condition(
+                Time::ZERO + Duration::from_secs(seconds),
+                Duration::ZERO,
+                &config,
+            )
+            .is_some()
     };
     syncs.record(Time::ZERO, slow, &config);
-    assert!(!is_slow(&syncs, 0), "a single slow sync may be a pause of the process");
+    assert!(
+        !is_slow(&syncs, 0),
+        "a single slow sync may be a pause of the process"
+    );
     syncs.record(Time::ZERO, slow, &config);
     assert!(is_slow(&syncs, 9) && !is_slow(&syncs, 10));
     syncs.record(Time::ZERO, Duration::from_millis(1), &config);
@@ -99,33 +160,69 @@ fn member_without_reports_is_fit_only_if_leader_knows_its_progress() {
         inflight_bytes: 0,
         needs_snapshot: false,
     };
-    let tolerated = |status: &Status| Health::from_status(status, Index(9), NOW).failures_tolerated();
+    let tolerated =
+        |status: &Status| Health::from_status(status, Index(9), NOW).failures_tolerated();
     assert_eq!(tolerated(&status(2)), None);
-    assert_eq!(tolerated(&Status { peers: vec![progress(2, 9), progress(3, 8)], ..status(1) }), Some(0));
-    assert_eq!(tolerated(&Status { peers: vec![progress(2, 9), progress(3, 9)], ..status(1) }), Some(1));
+    assert_eq!(
+        tolerated(&Status {
+            peers: vec![progress(2, 9), progress(3, 8)],
+            ..status(1)
+        }),
+        Some(0)
+    );
+    assert_eq!(
+        tolerated(&Status {
+            peers: vec![progress(2, 9), progress(3, 9)],
+            ..status(1)
+        }),
+        Some(1)
+    );
     let merged =
-        Health::merge([1, 2, 3].map(|node| Health::from_status(&status(node), Index(9), NOW))).unwrap();
-    assert_eq!((merged.failures_tolerated(), merged.problems), (Some(1), Vec::new()));
+        Health::merge([1, 2, 3].map(|node| Health::from_status(&status(node), Index(9), NOW)))
+            .unwrap();
+    assert_eq!(
+        (merged.failures_tolerated(), merged.problems),
+        (Some(1), Vec::new())
+    );
 }
 
 #[test]
 fn survey_target_is_commit_index_of_first_reports() {
     let report = |node, commit| {
         MemberReport::from_status(
-            &Status { commit: Index(commit), applied: Index(commit), ..status(node) },
+            &Status {
+                commit: Index(commit),
+                applied: Index(commit),
+                ..status(node)
+            },
             NOW,
         )
     };
-    let supporting = KnownPeer { supports_health: Some(true), ..KnownPeer::default() };
-    let (mut survey, peers) =
-        (Survey::new(1, Time::ZERO), [2, 3].map(|node| (NodeId(node), supporting.clone())).into());
+    let supporting = KnownPeer {
+        supports_health: Some(true),
+        ..KnownPeer::default()
+    };
+    let (mut survey, peers) = (
+        Survey::new(1, Time::ZERO),
+        [2, 3].map(|node| (NodeId(node), supporting.clone())).into(),
+    );
     for (node, commit) in [(1, 9), (2, 12), (3, 12), (2, 50), (3, 50)] {
         survey.record(report(node, commit), Time::ZERO, NOW);
     }
     let health = survey.finish(&status(1), &peers, Duration::MAX, NOW);
-    assert_eq!(health.members.iter().map(|member| member.lag_entries).collect::<Vec<_>>(), [3, 0, 0]);
+    assert_eq!(
+        health
+            .members
+            .iter()
+            .map(|member| member.lag_entries)
+            .collect::<Vec<_>>(),
+        [3, 0, 0]
+    );
     survey.record(report(1, 12), Time::ZERO, NOW);
-    assert!(!survey.waits_for(NodeId(1), &status(1), &peers), "later commits do not move the target");
+    assert!(
+        !survey.waits_for(NodeId(1), &status(1), &peers),
+        "later commits do not move the target"
+    );
 }
 
 #[test]
@@ -133,7 +230,9 @@ fn report_with_oversized_findings_fits_into_smallest_frame() {
     let text = "ü".repeat(10_000);
     let report = report_with(|findings| {
         for number in 0..100 {
-            findings.conditions.push(Condition::warning(ProblemKind::Other, &text, &text).subject(&text));
+            findings
+                .conditions
+                .push(Condition::warning(ProblemKind::Other, &text, &text).subject(&text));
             findings.certificates.push(CertificateValidity {
                 name: text.clone(),
                 not_before: NOW,
@@ -141,15 +240,25 @@ fn report_with_oversized_findings_fits_into_smallest_frame() {
             });
         }
     });
-    assert!(report.encode().len() < 48 << 10, "{}", report.encode().len());
+    assert!(
+        report.encode().len() < 48 << 10,
+        "{}",
+        report.encode().len()
+    );
 }
 
 /// Members of different releases exchange these bytes, so a change of the encoding must only append fields.
 #[test]
 fn report_encoding_is_stable_and_ignores_appended_fields() {
     let report = report_with(|findings| {
-        findings.conditions.push(Condition::error(ProblemKind::DiskFull, "a", "b"));
-        findings.disk = Some(DiskUsage { data_bytes: 1, free_bytes: 2, capacity_bytes: 3 });
+        findings
+            .conditions
+            .push(Condition::error(ProblemKind::DiskFull, "a", "b"));
+        findings.disk = Some(DiskUsage {
+            data_bytes: 1,
+            free_bytes: 2,
+            capacity_bytes: 3,
+        });
         findings.certificates.push(CertificateValidity {
             name: "c".to_owned(),
             not_before: LogTime(4),

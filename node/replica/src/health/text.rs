@@ -9,9 +9,17 @@ const TEXT_BYTES_MAX: usize = 700;
 
 /// Formats a duration in its largest unit of which it has at least 2, such as `90 s` or `12 days`.
 pub fn approximate(duration: Duration) -> String {
-    let units = [(86_400_000, "days"), (3_600_000, "h"), (60_000, "min"), (1000, "s")];
+    let units = [
+        (86_400_000, "days"),
+        (3_600_000, "h"),
+        (60_000, "min"),
+        (1000, "s"),
+    ];
     let millis = duration.as_millis();
-    let (size, unit) = units.into_iter().find(|(size, _)| millis >= 2 * size).unwrap_or((1, "ms"));
+    let (size, unit) = units
+        .into_iter()
+        .find(|(size, _)| millis >= 2 * size)
+        .unwrap_or((1, "ms"));
     format!("{} {unit}", millis / size)
 }
 
@@ -42,14 +50,25 @@ pub(crate) fn node_list(nodes: &[NodeId]) -> String {
 /// Capitalizes `text` and ends it with a full stop. An empty text stays empty.
 pub fn sentence(text: &str) -> String {
     let mut letters = text.chars();
-    let first: String = letters.next().into_iter().flat_map(char::to_uppercase).collect();
-    let end = if text.is_empty() || text.ends_with('.') { "" } else { "." };
+    let first: String = letters
+        .next()
+        .into_iter()
+        .flat_map(char::to_uppercase)
+        .collect();
+    let end = if text.is_empty() || text.ends_with('.') {
+        ""
+    } else {
+        "."
+    };
     format!("{first}{}{end}", letters.as_str())
 }
 
 /// Shortens `text` to at most [`TEXT_BYTES_MAX`] bytes.
 pub(crate) fn truncate(text: &mut String) {
-    if let Some(end) = (0..=TEXT_BYTES_MAX).rev().find(|end| text.is_char_boundary(*end)) {
+    if let Some(end) = (0..=TEXT_BYTES_MAX)
+        .rev()
+        .find(|end| text.is_char_boundary(*end))
+    {
         text.truncate(end);
     }
 }

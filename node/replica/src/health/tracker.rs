@@ -23,7 +23,10 @@ impl ProblemTracker {
             let since = self.start_times.get(&problem.key());
             problem.since = since.map_or(problem.since, |since| problem.since.min(*since));
         }
-        self.start_times = problems.iter().map(|problem| (problem.key(), problem.since)).collect();
+        self.start_times = problems
+            .iter()
+            .map(|problem| (problem.key(), problem.since))
+            .collect();
     }
 
     /// Logs the problems of `node` that started at or before `started_by`, once for each severity. Also logs the end of each problem.
@@ -40,7 +43,10 @@ impl ProblemTracker {
             }
             is_current
         });
-        for problem in problems.iter().filter(|it| it.node == Some(node) && it.since <= started_by) {
+        for problem in problems
+            .iter()
+            .filter(|it| it.node == Some(node) && it.since <= started_by)
+        {
             let before = self.logged.insert(problem.key(), problem.clone());
             if before.is_none_or(|before| before.severity != problem.severity) {
                 let text = single_line(&problem.to_string());

@@ -25,8 +25,14 @@ impl AdminSequence {
     /// Returns the sequence number for a `ProposalId`.
     pub(crate) const fn encode(self) -> u64 {
         match self {
-            Self::Request { number, is_forced: false } => ADMIN | number,
-            Self::Request { number, is_forced: true } => ADMIN | FORCED | number,
+            Self::Request {
+                number,
+                is_forced: false,
+            } => ADMIN | number,
+            Self::Request {
+                number,
+                is_forced: true,
+            } => ADMIN | FORCED | number,
             Self::OwnTransfer => ADMIN,
             Self::AddressUpdate => ADMIN | FORCED,
         }
@@ -48,7 +54,13 @@ impl AdminSequence {
 
     /// Returns whether the change begins without a quorum check.
     pub(crate) const fn skips_quorum_check(self) -> bool {
-        matches!(self, Self::Request { is_forced: true, .. } | Self::AddressUpdate)
+        matches!(
+            self,
+            Self::Request {
+                is_forced: true,
+                ..
+            } | Self::AddressUpdate
+        )
     }
 
     /// Returns a key that sorts the sequence numbers of an incarnation's requests by age, whether
@@ -67,8 +79,20 @@ mod tests {
         for (meaning, sequence) in [
             (AdminSequence::OwnTransfer, 0x8000_0000_0000_0000),
             (AdminSequence::AddressUpdate, 0xc000_0000_0000_0000),
-            (AdminSequence::Request { number: 7, is_forced: false }, 0x8000_0000_0000_0007),
-            (AdminSequence::Request { number: 7, is_forced: true }, 0xc000_0000_0000_0007),
+            (
+                AdminSequence::Request {
+                    number: 7,
+                    is_forced: false,
+                },
+                0x8000_0000_0000_0007,
+            ),
+            (
+                AdminSequence::Request {
+                    number: 7,
+                    is_forced: true,
+                },
+                0xc000_0000_0000_0007,
+            ),
         ] {
             assert_eq!(meaning.encode(), sequence);
             assert_eq!(AdminSequence::decode(sequence), Some(meaning));

@@ -51,7 +51,10 @@ impl Agreement {
         }
         let mut fields = entry.body.slice(KIND_AT + 1..);
         let version = ClusterVersion::take(&mut fields).ok()?;
-        Some(Self { version, cluster_id: ClusterId::take(&mut fields).ok() })
+        Some(Self {
+            version,
+            cluster_id: ClusterId::take(&mut fields).ok(),
+        })
     }
 }
 
@@ -60,7 +63,11 @@ impl ClusterVersion {
     /// ID adopts the `id` in its first agreement entry.
     #[doc(hidden)]
     pub fn agreement(self, id: ClusterId) -> Bytes {
-        Agreement { version: self, cluster_id: self.has_cluster_ids().then_some(id) }.entry_body()
+        Agreement {
+            version: self,
+            cluster_id: self.has_cluster_ids().then_some(id),
+        }
+        .entry_body()
     }
 }
 
@@ -78,17 +85,33 @@ mod tests {
     }
 
     fn entry(body: Bytes) -> Entry {
-        Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body)
+        Entry::new(
+            EntryKind::Sessions,
+            1,
+            ProposalId::default(),
+            LogTime::ZERO,
+            body,
+        )
     }
 
     #[test]
     fn agreement_matches_golden_bytes() {
         for (version, cluster_id, digits) in [
             (version(0, 7), None, "09000000 04 00000000 07000000"),
-            (version(1, 7), Some(ID), "19000000 04 01000000 07000000 03030303030303030303030303030303"),
+            (
+                version(1, 7),
+                Some(ID),
+                "19000000 04 01000000 07000000 03030303030303030303030303030303",
+            ),
         ] {
             assert_eq!(version.agreement(ID), hex(digits));
-            assert_eq!(Agreement::in_entry(&entry(hex(digits))), Some(Agreement { version, cluster_id }));
+            assert_eq!(
+                Agreement::in_entry(&entry(hex(digits))),
+                Some(Agreement {
+                    version,
+                    cluster_id
+                })
+            );
         }
     }
 
@@ -96,7 +119,8 @@ mod tests {
     fn agreement_is_no_session_request() {
         let agreement = entry(version(1, 7).agreement(ID));
         let mut command = agreement.commands().next().unwrap().unwrap();
-        let error = SessionOp::decode(&mut command).expect_err("release 0.1.0 cannot decode an agreement");
+        let error =
+            SessionOp::decode(&mut command).expect_err("release 0.1.0 cannot decode an agreement");
         assert!(error.0.contains("unknown kind"), "{error}");
     }
 
@@ -105,6 +129,9 @@ mod tests {
         let mut body = BytesMut::new();
         Commands::push_in_session(&mut body, &SessionOp::Open { idle_max_ms: 5 }, &[]).unwrap();
         assert_eq!(Agreement::in_entry(&entry(body.freeze())), None);
-        assert_eq!(Agreement::in_entry(&entry(version(1, 7).agreement(ID).slice(..9))), None);
+        assert_eq!(
+            Agreement::in_entry(&entry(version(1, 7).agreement(ID).slice(..9))),
+            None
+        );
     }
 }

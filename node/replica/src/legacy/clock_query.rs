@@ -37,8 +37,13 @@ impl Wire for ReadOrQuery {
     fn take(from: &mut Bytes) -> Result<Self, MessageError> {
         let id = ReadId::take(from)?;
         Ok(match u8::take(from)? {
-            QUERY_LEASE => Self::ClockQuery { asked: Time(id.0 & !QUERY_BIT) },
-            lease => Self::Read { id, lease: lease != 0 },
+            QUERY_LEASE => Self::ClockQuery {
+                asked: Time(id.0 & !QUERY_BIT),
+            },
+            lease => Self::Read {
+                id,
+                lease: lease != 0,
+            },
         })
     }
 }
@@ -46,5 +51,9 @@ impl Wire for ReadOrQuery {
 /// Returns the time of the clock query that a read response with `id` refers to, or `None` if the
 /// response refers to a real read.
 pub(crate) const fn time_of_query(id: ReadId) -> Option<Time> {
-    if id.0 & QUERY_BIT == 0 { None } else { Some(Time(id.0 & !QUERY_BIT)) }
+    if id.0 & QUERY_BIT == 0 {
+        None
+    } else {
+        Some(Time(id.0 & !QUERY_BIT))
+    }
 }

@@ -21,15 +21,25 @@ pub(crate) struct RequestedMembership {
 impl RequestedMembership {
     /// Returns the membership for an `AdminRequest::Replace`.
     pub(crate) fn encode(self) -> Result<Membership, MembershipError> {
-        if self.is_forced { self.membership.with_effect_from([], FORCED) } else { Ok(self.membership) }
+        if self.is_forced {
+            self.membership.with_effect_from([], FORCED)
+        } else {
+            Ok(self.membership)
+        }
     }
 
     /// Decodes the membership of an `AdminRequest::Replace`.
     pub(crate) fn decode(membership: Membership) -> Self {
         if membership.effective_from() == Some(FORCED) {
-            Self { membership: membership.without_outgoing(), is_forced: true }
+            Self {
+                membership: membership.without_outgoing(),
+                is_forced: true,
+            }
         } else {
-            Self { membership, is_forced: false }
+            Self {
+                membership,
+                is_forced: false,
+            }
         }
     }
 }
@@ -42,8 +52,14 @@ mod tests {
     #[test]
     fn decoded_membership_has_flag_and_no_mark() {
         for is_forced in [false, true] {
-            let requested = RequestedMembership { membership: voters(&[1, 2]), is_forced };
-            assert_eq!(RequestedMembership::decode(requested.clone().encode().unwrap()), requested);
+            let requested = RequestedMembership {
+                membership: voters(&[1, 2]),
+                is_forced,
+            };
+            assert_eq!(
+                RequestedMembership::decode(requested.clone().encode().unwrap()),
+                requested
+            );
         }
     }
 }

@@ -44,10 +44,16 @@ impl HardState {
             }
         }
         if !state.starts_with(ORIGIN_PREFIX) {
-            return Ok(Self { origin: None, engine: Some(state) });
+            return Ok(Self {
+                origin: None,
+                engine: Some(state),
+            });
         }
         let from = &mut state.slice(ORIGIN_PREFIX.len()..);
-        Ok(Self { origin: Some(Origin::take(from)?), engine: Optional::<Rest>::take(from)? })
+        Ok(Self {
+            origin: Some(Origin::take(from)?),
+            engine: Optional::<Rest>::take(from)?,
+        })
     }
 }
 
@@ -87,12 +93,21 @@ mod tests {
 
     #[test]
     fn hard_state_with_origin_matches_documented_bytes() {
-        let origin = Origin { id: ClusterId([7; 16]), initial: None };
+        let origin = Origin {
+            id: ClusterId([7; 16]),
+            initial: None,
+        };
         let state = with_origin(&origin, Some("vote".into()));
-        assert_eq!(state, [&b"\xfforigin\x01"[..], &[7; 16], b"\0\x01vote"].concat());
+        assert_eq!(
+            state,
+            [&b"\xfforigin\x01"[..], &[7; 16], b"\0\x01vote"].concat()
+        );
         assert_eq!(
             HardState::decode(state),
-            Ok(HardState { origin: Some(origin), engine: Some("vote".into()) })
+            Ok(HardState {
+                origin: Some(origin),
+                engine: Some("vote".into())
+            })
         );
     }
 }

@@ -14,13 +14,25 @@ use bytes::{Bytes, BytesMut};
 use consensus_api::{Commands, Entry, EntryKind, Index, LogTime, SessionId, SessionOp};
 
 /// The reserved session of time ticks.
-const TIME_TICK_SESSION: SessionId = SessionId { index: Index::ZERO, offset: 0 };
+const TIME_TICK_SESSION: SessionId = SessionId {
+    index: Index::ZERO,
+    offset: 0,
+};
 /// The reserved session of timer commands.
-pub const TIMER_SESSION: SessionId = SessionId { index: Index::ZERO, offset: 1 };
+pub const TIMER_SESSION: SessionId = SessionId {
+    index: Index::ZERO,
+    offset: 1,
+};
 /// The reserved session of announcements.
-const LABELS_SESSION: SessionId = SessionId { index: Index::ZERO, offset: 2 };
+const LABELS_SESSION: SessionId = SessionId {
+    index: Index::ZERO,
+    offset: 2,
+};
 /// The reserved session of no-op writes.
-pub const NOOP_SESSION: SessionId = SessionId { index: Index::ZERO, offset: 3 };
+pub const NOOP_SESSION: SessionId = SessionId {
+    index: Index::ZERO,
+    offset: 3,
+};
 
 /// The header of a command in a `Sessions` entry that belongs to no client session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,9 +57,11 @@ impl InternalRequest {
     pub const fn encode(self) -> SessionOp {
         let session = self.session();
         match self {
-            Self::Timer { seen, due } => {
-                SessionOp::Command { session, sequence: seen.0, acknowledged: due.0 }
-            }
+            Self::Timer { seen, due } => SessionOp::Command {
+                session,
+                sequence: seen.0,
+                acknowledged: due.0,
+            },
             Self::TimeTick | Self::Announcement | Self::NoopWrite => SessionOp::Close { session },
         }
     }
@@ -56,12 +70,23 @@ impl InternalRequest {
     #[inline]
     pub const fn decode(op: SessionOp) -> Option<Self> {
         match op {
-            SessionOp::Command { session: TIMER_SESSION, sequence, acknowledged } => {
-                Some(Self::Timer { seen: Index(sequence), due: LogTime(acknowledged) })
-            }
-            SessionOp::Close { session: TIME_TICK_SESSION } => Some(Self::TimeTick),
-            SessionOp::Close { session: LABELS_SESSION } => Some(Self::Announcement),
-            SessionOp::Close { session: NOOP_SESSION } => Some(Self::NoopWrite),
+            SessionOp::Command {
+                session: TIMER_SESSION,
+                sequence,
+                acknowledged,
+            } => Some(Self::Timer {
+                seen: Index(sequence),
+                due: LogTime(acknowledged),
+            }),
+            SessionOp::Close {
+                session: TIME_TICK_SESSION,
+            } => Some(Self::TimeTick),
+            SessionOp::Close {
+                session: LABELS_SESSION,
+            } => Some(Self::Announcement),
+            SessionOp::Close {
+                session: NOOP_SESSION,
+            } => Some(Self::NoopWrite),
             _ => None,
         }
     }
@@ -89,7 +114,9 @@ impl InternalRequest {
 /// Returns the body of a *time tick*, a `Sessions` entry that only advances log time.
 pub(crate) fn time_tick() -> Bytes {
     // Without a payload, the request is never too large.
-    InternalRequest::TimeTick.entry_body(&[]).unwrap_or_default()
+    InternalRequest::TimeTick
+        .entry_body(&[])
+        .unwrap_or_default()
 }
 
 /// Returns whether `entry` is a [time tick](time_tick).
@@ -103,7 +130,9 @@ pub(crate) fn has_marker(entry: &Entry, marker: &[u8]) -> bool {
         return false;
     }
     entry.commands().flatten().any(|mut command| {
-        let Ok(op) = SessionOp::decode(&mut command) else { return false };
+        let Ok(op) = SessionOp::decode(&mut command) else {
+            return false;
+        };
         InternalRequest::decode(op) == Some(InternalRequest::NoopWrite) && command == marker
     })
 }
@@ -122,22 +151,48 @@ mod tests {
 
     #[test]
     fn each_request_decodes_from_its_reserved_session() {
-        let timer = InternalRequest::Timer { seen: Index(5), due: LogTime(9) };
-        let requests =
-            [InternalRequest::TimeTick, timer, InternalRequest::Announcement, InternalRequest::NoopWrite];
+        let timer = InternalRequest::Timer {
+            seen: Index(5),
+            due: LogTime(9),
+        };
+        let requests = [
+            InternalRequest::TimeTick,
+            timer,
+            InternalRequest::Announcement,
+            InternalRequest::NoopWrite,
+        ];
         for (offset, request) in (0..).zip(requests) {
-            assert_eq!(request.session(), SessionId { index: Index::ZERO, offset });
+            assert_eq!(
+                request.session(),
+                SessionId {
+                    index: Index::ZERO,
+                    offset
+                }
+            );
             assert_eq!(InternalRequest::decode(request.encode()), Some(request));
         }
     }
 
     #[test]
     fn request_of_client_is_not_internal() {
-        let session = SessionId { index: Index(1), offset: 1 };
+        let session = SessionId {
+            index: Index(1),
+            offset: 1,
+        };
         for op in [
-            SessionOp::Command { session, sequence: 1, acknowledged: 0 },
-            SessionOp::Command { session: NOOP_SESSION, sequence: 1, acknowledged: 0 },
-            SessionOp::Close { session: TIMER_SESSION },
+            SessionOp::Command {
+                session,
+                sequence: 1,
+                acknowledged: 0,
+            },
+            SessionOp::Command {
+                session: NOOP_SESSION,
+                sequence: 1,
+                acknowledged: 0,
+            },
+            SessionOp::Close {
+                session: TIMER_SESSION,
+            },
         ] {
             assert_eq!(InternalRequest::decode(op), None, "{op:?}");
         }
@@ -147,10 +202,19 @@ mod tests {
     fn marker_counts_only_as_padding_of_noop_write() {
         let entry = |request: InternalRequest| {
             let body = request.entry_body(b"marker").unwrap();
-            Entry::new(EntryKind::Sessions, 1, ProposalId::default(), LogTime::ZERO, body)
+            Entry::new(
+                EntryKind::Sessions,
+                1,
+                ProposalId::default(),
+                LogTime::ZERO,
+                body,
+            )
         };
         assert!(has_marker(&entry(InternalRequest::NoopWrite), b"marker"));
         assert!(!has_marker(&entry(InternalRequest::NoopWrite), b"another"));
-        assert!(!has_marker(&entry(InternalRequest::Announcement), b"marker"));
+        assert!(!has_marker(
+            &entry(InternalRequest::Announcement),
+            b"marker"
+        ));
     }
 }

@@ -10,8 +10,7 @@ pub const SHUT_DOWN: &str = "it was shut down";
 /// The text of [`StopCause::RuntimeGone`].
 pub const RUNTIME_GONE: &str = "its runtime is gone";
 /// The text of [`Incompatibility::NeedsDiskState`].
-pub const NEEDS_DISK_STATE: &str =
-    "the snapshot holds a database; start this member with the program that implements `DiskStateMachine`";
+pub const NEEDS_DISK_STATE: &str = "the snapshot holds a database; start this member with the program that implements `DiskStateMachine`";
 
 /// Why a node or a host has stopped. [`Status::stopped`](crate::Status::stopped) carries it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -76,7 +75,11 @@ impl<'a> Incompatibility<'a> {
         let (agreed, rest) = rest.split_once(" of the state machine, as ")?;
         let (source, rest) = rest.split_once(" says, and this node runs version ")?;
         let (own, _) = rest.split_once(';')?;
-        Some(Self::OldStateMachine { agreed: agreed.parse().ok()?, source, own: own.parse().ok()? })
+        Some(Self::OldStateMachine {
+            agreed: agreed.parse().ok()?,
+            source,
+            own: own.parse().ok()?,
+        })
     }
 
     pub(crate) fn to_text(self) -> String {
@@ -107,7 +110,9 @@ impl<'a> SnapshotFailure<'a> {
 
     /// Returns `None` for any other warning.
     pub(crate) fn from_text(warning: &'a str) -> Option<Self> {
-        Some(Self { cause: warning.strip_prefix(Self::PREFIX)? })
+        Some(Self {
+            cause: warning.strip_prefix(Self::PREFIX)?,
+        })
     }
 
     pub(crate) fn to_text(self) -> String {
@@ -128,7 +133,9 @@ impl<'a> ForcibleRefusal<'a> {
 
     /// Returns `None` for the reason of a refusal that cannot be forced.
     pub fn from_text(reason: &'a str) -> Option<Self> {
-        Some(Self { problem: reason.strip_suffix(Self::SUFFIX)? })
+        Some(Self {
+            problem: reason.strip_suffix(Self::SUFFIX)?,
+        })
     }
 
     pub(crate) fn to_text(self) -> String {
@@ -173,7 +180,10 @@ mod tests {
         for (cause, text) in [
             (StopCause::ShutDown, "it was shut down"),
             (StopCause::RuntimeGone, "its runtime is gone"),
-            (StopCause::Failure("the disk failed".into()), "the disk failed"),
+            (
+                StopCause::Failure("the disk failed".into()),
+                "the disk failed",
+            ),
         ] {
             assert_eq!(cause.as_text(), text);
             assert_eq!(StopCause::from_text(text), cause);
@@ -194,13 +204,20 @@ mod tests {
                  state machine, and restore a backup by bootstrapping a new cluster with it",
             ),
             (
-                Incompatibility::OldStateMachine { agreed: 2, source: "entry 7", own: 1 },
+                Incompatibility::OldStateMachine {
+                    agreed: 2,
+                    source: "entry 7",
+                    own: 1,
+                },
                 "all members have agreed on version 2 of the state machine, as entry 7 says, and this node runs \
                  version 1; start it with version 2 or a later one",
             ),
         ] {
             assert_eq!(incompatibility.to_text(), text);
-            assert_eq!(Incompatibility::find_in(&format!("it stops: {text}; sorry")), Some(incompatibility));
+            assert_eq!(
+                Incompatibility::find_in(&format!("it stops: {text}; sorry")),
+                Some(incompatibility)
+            );
         }
         assert_eq!(Incompatibility::find_in("the disk failed"), None);
     }
@@ -208,7 +225,8 @@ mod tests {
     #[test]
     fn snapshot_failure_round_trips_through_released_text() {
         let failure = SnapshotFailure { cause: "no space" };
-        let text = "a snapshot could not be taken, so the log keeps growing until one succeeds: no space";
+        let text =
+            "a snapshot could not be taken, so the log keeps growing until one succeeds: no space";
         assert_eq!(failure.to_text(), text);
         assert_eq!(SnapshotFailure::from_text(text), Some(failure));
         assert_eq!(SnapshotFailure::from_text("no space"), None);
@@ -216,16 +234,24 @@ mod tests {
 
     #[test]
     fn forcible_refusal_round_trips_through_released_text() {
-        let refusal = ForcibleRefusal { problem: "node 2 does not answer" };
+        let refusal = ForcibleRefusal {
+            problem: "node 2 does not answer",
+        };
         let text = "node 2 does not answer; an operator can force it";
         assert_eq!(refusal.to_text(), text);
         assert_eq!(ForcibleRefusal::from_text(text), Some(refusal));
-        assert_eq!(ForcibleRefusal::from_text("node 9 is no member; add it first"), None);
+        assert_eq!(
+            ForcibleRefusal::from_text("node 9 is no member; add it first"),
+            None
+        );
     }
 
     #[test]
     fn cause_with_remedy_round_trips_through_released_text() {
-        let problem = CauseWithRemedy { cause: "it is down; its disk failed", remedy: "replace it" };
+        let problem = CauseWithRemedy {
+            cause: "it is down; its disk failed",
+            remedy: "replace it",
+        };
         let text = "it is down; its disk failed; replace it";
         assert_eq!(problem.to_text(), text);
         assert_eq!(CauseWithRemedy::from_text(text), Some(problem));

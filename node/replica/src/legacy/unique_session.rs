@@ -25,7 +25,11 @@ impl SessionIdKind {
 
     /// Decodes the payload that follows a `SessionOp::Open`.
     pub(crate) fn decode(payload: &[u8]) -> Self {
-        if payload == UNIQUE_SESSION { Self::Unique } else { Self::Position }
+        if payload == UNIQUE_SESSION {
+            Self::Unique
+        } else {
+            Self::Position
+        }
     }
 }
 
@@ -38,6 +42,9 @@ mod tests {
         assert_eq!(SessionIdKind::Unique.encode(), [1]);
         assert_eq!(SessionIdKind::decode(&[1]), SessionIdKind::Unique);
         assert_eq!(SessionIdKind::decode(&[1, 1]), SessionIdKind::Position);
-        assert_eq!(SessionIdKind::decode(SessionIdKind::Position.encode()), SessionIdKind::Position);
+        assert_eq!(
+            SessionIdKind::decode(SessionIdKind::Position.encode()),
+            SessionIdKind::Position
+        );
     }
 }

@@ -146,7 +146,8 @@ impl AdminRequest {
                         "node {node} is a voter already; to make it a learner, remove it first"
                     ));
                 }
-                let grown = build(to.voters(), &[to.learners(), &[*node]].concat()).map_err(message)?;
+                let grown =
+                    build(to.voters(), &[to.learners(), &[*node]].concat()).map_err(message)?;
                 grown.with_address(*node, address).map_err(message)?
             }
             Self::Promote { node } => {
@@ -156,7 +157,11 @@ impl AdminRequest {
             Self::Remove { node } => {
                 require_member(node, "there is nothing to remove")?;
                 let without = |nodes: &[NodeId]| {
-                    nodes.iter().copied().filter(|other| other != node).collect::<Vec<_>>()
+                    nodes
+                        .iter()
+                        .copied()
+                        .filter(|other| other != node)
+                        .collect::<Vec<_>>()
                 };
                 build(&without(to.voters()), &without(to.learners())).map_err(message)?
             }
@@ -172,8 +177,11 @@ impl AdminRequest {
                 let mut loses_vote = to.is_voter(*node);
                 loses_vote &= !mutated("node/quarantine-keeps-its-vote");
                 let to = to.clone();
-                let changed =
-                    if loses_vote { to.with_return_of(*node) } else { to.with_store(*node, *store) };
+                let changed = if loses_vote {
+                    to.with_return_of(*node)
+                } else {
+                    to.with_store(*node, *store)
+                };
                 changed.map_err(message)?
             }
             // The caller's store IDs may be stale, so use those of the current membership.
@@ -187,14 +195,23 @@ impl AdminRequest {
     /// Returns a request that replaces the membership without a quorum check.
     #[doc(hidden)]
     pub fn forced(membership: Membership) -> Result<Self, MembershipError> {
-        let membership = RequestedMembership { membership, is_forced: true }.encode()?;
+        let membership = RequestedMembership {
+            membership,
+            is_forced: true,
+        }
+        .encode()?;
         Ok(Self::Replace { membership })
     }
 
     /// Returns the request as it is sent to the leader, and whether it was [forced](Self::forced).
     pub(crate) fn split_forced(self) -> (Self, bool) {
-        let Self::Replace { membership } = self else { return (self, false) };
-        let RequestedMembership { membership, is_forced } = RequestedMembership::decode(membership);
+        let Self::Replace { membership } = self else {
+            return (self, false);
+        };
+        let RequestedMembership {
+            membership,
+            is_forced,
+        } = RequestedMembership::decode(membership);
         (Self::Replace { membership }, is_forced)
     }
 }
@@ -202,11 +219,14 @@ impl AdminRequest {
 /// Rejects a change that gives a member the address of another member. Connections to the first would reach the second.
 pub(crate) fn check_addresses(changed: &Membership, before: &Membership) -> Result<(), String> {
     for node in changed.members() {
-        let Some(address) = changed.address(node).filter(|address| before.address(node) != Some(address))
+        let Some(address) = changed
+            .address(node)
+            .filter(|address| before.address(node) != Some(address))
         else {
             continue;
         };
-        let has_same_address = |other: &NodeId| *other != node && changed.address(*other) == Some(address);
+        let has_same_address =
+            |other: &NodeId| *other != node && changed.address(*other) == Some(address);
         if let Some(other) = changed.members().find(has_same_address) {
             return Err(duplicate_address(node, other, address));
         }
@@ -224,7 +244,10 @@ fn duplicate_address(node: NodeId, other: NodeId, address: &str) -> String {
 /// Returns the same members and addresses without their store IDs.
 pub fn without_stores(members: &Membership) -> Membership {
     members.members().fold(members.clone(), |stripped, node| {
-        stripped.clone().with_store(node, StoreId::default()).unwrap_or(stripped)
+        stripped
+            .clone()
+            .with_store(node, StoreId::default())
+            .unwrap_or(stripped)
     })
 }
 
@@ -247,46 +270,97 @@ mod tests {
         let apply = |request: AdminRequest| request.apply(&current).map(Option::unwrap);
         let added = apply(AdminRequest::AddLearner { node, address }).unwrap();
         assert_eq!(
-            (added.learners(), added.address(node), added.address(NodeId(2))),
+            (
+                added.learners(),
+                added.address(node),
+                added.address(NodeId(2))
+            ),
             (&ids(&[3, 4])[..], Some("d"), Some("b"))
         );
         let promoted = apply(AdminRequest::Promote { node: NodeId(3) }).unwrap();
         assert!(promoted.has_same_members(&members(&[1, 2, 3], &[])));
         let removed = apply(AdminRequest::Remove { node: NodeId(2) }).unwrap();
-        assert!(removed.has_same_members(&members(&[1], &[3])) && removed.address(NodeId(2)).is_none());
-        let moved = apply(AdminRequest::SetAddress { node: NodeId(3), address: "c".to_owned() }).unwrap();
-        assert_eq!((moved.address(NodeId(3)), moved.address(NodeId(2))), (Some("c"), Some("b")));
+        assert!(
+            removed.has_same_members(&members(&[1], &[3])) && removed.address(NodeId(2)).is_none()
+        );
+        let moved = apply(AdminRequest::SetAddress {
+            node: NodeId(3),
+            address: "c".to_owned(),
+        })
+        .unwrap();
+        assert_eq!(
+            (moved.address(NodeId(3)), moved.address(NodeId(2))),
+            (Some("c"), Some("b"))
+        );
         let current = current.clone().with_store(NodeId(2), StoreId(8)).unwrap();
         let stale = current.clone().with_store(NodeId(2), StoreId(7)).unwrap();
-        assert_eq!(AdminRequest::Replace { membership: stale }.apply(&current), Ok(Some(current.clone())));
-        let of_non_members =
-            [AdminRequest::Promote { node }, AdminRequest::SetAddress { node, address: "d".to_owned() }];
-        assert!(
-            of_non_members.into_iter().all(|request| apply(request).unwrap_err().contains("add it first"))
+        assert_eq!(
+            AdminRequest::Replace { membership: stale }.apply(&current),
+            Ok(Some(current.clone()))
         );
-        assert!(apply(AdminRequest::AddLearner { node: NodeId(1), address: String::new() }).is_err());
-        assert_eq!(AdminRequest::Transfer { to: None }.apply(&current), Ok(None));
+        let of_non_members = [
+            AdminRequest::Promote { node },
+            AdminRequest::SetAddress {
+                node,
+                address: "d".to_owned(),
+            },
+        ];
+        assert!(
+            of_non_members
+                .into_iter()
+                .all(|request| apply(request).unwrap_err().contains("add it first"))
+        );
+        assert!(
+            apply(AdminRequest::AddLearner {
+                node: NodeId(1),
+                address: String::new()
+            })
+            .is_err()
+        );
+        assert_eq!(
+            AdminRequest::Transfer { to: None }.apply(&current),
+            Ok(None)
+        );
     }
 
     #[test]
     fn apply_duplicate_address_is_rejected() {
         let current = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
         let refused = |request: AdminRequest| request.apply(&current).unwrap_err();
-        let added = refused(AdminRequest::AddLearner { node: NodeId(4), address: "b".to_owned() });
-        assert!(added.contains("node 2 is found at b; give node 4 the address"), "{added}");
+        let added = refused(AdminRequest::AddLearner {
+            node: NodeId(4),
+            address: "b".to_owned(),
+        });
         assert!(
-            refused(AdminRequest::SetAddress { node: NodeId(3), address: "b".to_owned() }).contains("node 2")
+            added.contains("node 2 is found at b; give node 4 the address"),
+            "{added}"
         );
-        let both = members(&[1, 2, 3], &[]).with_address(NodeId(1), "b").unwrap();
+        assert!(
+            refused(AdminRequest::SetAddress {
+                node: NodeId(3),
+                address: "b".to_owned()
+            })
+            .contains("node 2")
+        );
+        let both = members(&[1, 2, 3], &[])
+            .with_address(NodeId(1), "b")
+            .unwrap();
         assert!(refused(AdminRequest::Replace { membership: both }).contains("give node 1"));
         // Duplicate addresses that an earlier release accepted can be corrected, and do not block other changes.
         let with_duplicate = current.with_address(NodeId(3), "b").unwrap();
         assert!(
-            AdminRequest::SetAddress { node: NodeId(3), address: "c".to_owned() }
+            AdminRequest::SetAddress {
+                node: NodeId(3),
+                address: "c".to_owned()
+            }
+            .apply(&with_duplicate)
+            .is_ok()
+        );
+        assert!(
+            AdminRequest::Promote { node: NodeId(3) }
                 .apply(&with_duplicate)
                 .is_ok()
         );
-        assert!(AdminRequest::Promote { node: NodeId(3) }.apply(&with_duplicate).is_ok());
     }
 
     /// Until the demotion is committed, no member may count the promises of the damaged store or the messages of the new store.
@@ -294,7 +368,14 @@ mod tests {
     fn readmit_voter_demotes_before_recording_new_store() {
         let (node, old, new) = (NodeId(2), StoreId(7), StoreId(8));
         let readmitted = |members: &Membership| {
-            AdminRequest::Readmit { node, lost: old, store: new }.apply(members).unwrap().unwrap()
+            AdminRequest::Readmit {
+                node,
+                lost: old,
+                store: new,
+            }
+            .apply(members)
+            .unwrap()
+            .unwrap()
         };
         let before = members(&[1, 2, 3], &[4]).with_store(node, old).unwrap();
         let first = readmitted(&before);
@@ -303,23 +384,46 @@ mod tests {
         let second = readmitted(&first);
         assert!(second.has_same_members(&first) && second.returns(node));
         assert_eq!(second.store(node), Some(new));
-        let reencoded = AdminRequest::Promote { node }.apply(&second).unwrap().unwrap();
+        let reencoded = AdminRequest::Promote { node }
+            .apply(&second)
+            .unwrap()
+            .unwrap();
         assert!(reencoded.has_same_members(&before) && !reencoded.returns(node));
-        assert_eq!(readmitted(&reencoded), reencoded, "a repeated request changes nothing");
+        assert_eq!(
+            readmitted(&reencoded),
+            reencoded,
+            "a repeated request changes nothing"
+        );
         let later = reencoded.clone().with_store(node, StoreId(9)).unwrap();
-        assert_eq!(readmitted(&later), later, "a stale request does not replace a later store");
+        assert_eq!(
+            readmitted(&later),
+            later,
+            "a stale request does not replace a later store"
+        );
     }
 
     #[test]
     fn encoding_round_trips_and_rejects_truncation() {
         let node = NodeId(1 << 40);
         let admin_requests = [
-            AdminRequest::AddLearner { node, address: "host:1".to_owned() },
+            AdminRequest::AddLearner {
+                node,
+                address: "host:1".to_owned(),
+            },
             AdminRequest::Promote { node },
             AdminRequest::Remove { node },
-            AdminRequest::SetAddress { node, address: String::new() },
-            AdminRequest::Readmit { node, lost: StoreId(7), store: StoreId(1 << 100) },
-            AdminRequest::Replace { membership: members(&[1], &[2]) },
+            AdminRequest::SetAddress {
+                node,
+                address: String::new(),
+            },
+            AdminRequest::Readmit {
+                node,
+                lost: StoreId(7),
+                store: StoreId(1 << 100),
+            },
+            AdminRequest::Replace {
+                membership: members(&[1], &[2]),
+            },
             AdminRequest::Transfer { to: Some(node) },
             AdminRequest::Transfer { to: None },
         ];

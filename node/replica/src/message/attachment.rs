@@ -21,11 +21,17 @@ pub(crate) struct Attachment {
 impl Attachment {
     /// Returns the attachment for a single entry, without copying the body.
     pub(crate) fn of(entry: &Entry) -> Self {
-        Self { header: Some(record::header(entry)), bytes: entry.body.clone() }
+        Self {
+            header: Some(record::header(entry)),
+            bytes: entry.body.clone(),
+        }
     }
 
     /// Encodes several entries. `out` is a scratch buffer.
-    pub(crate) fn of_many<'a>(entries: impl Iterator<Item = &'a Entry>, out: &mut BytesMut) -> Self {
+    pub(crate) fn of_many<'a>(
+        entries: impl Iterator<Item = &'a Entry>,
+        out: &mut BytesMut,
+    ) -> Self {
         let mut entries = entries.peekable();
         while let Some(first) = entries.next() {
             let start = out.len();
@@ -41,7 +47,10 @@ impl Attachment {
 
     /// Returns received entries whose first header arrived separately.
     pub(crate) const fn with_header(header: [u8; record::HEADER_BYTES], bytes: Bytes) -> Self {
-        Self { header: Some(header), bytes }
+        Self {
+            header: Some(header),
+            bytes,
+        }
     }
 
     /// Returns the maximum number of bytes that `entry` takes in an attachment.
@@ -88,7 +97,10 @@ impl Attachment {
 
 impl From<Bytes> for Attachment {
     fn from(bytes: Bytes) -> Self {
-        Self { header: None, bytes }
+        Self {
+            header: None,
+            bytes,
+        }
     }
 }
 
@@ -99,7 +111,11 @@ fn take_run(bytes: &mut Bytes) -> Result<(Bytes, u16), RecordError> {
         return short(bytes.len(), RUN_HEAD_BYTES);
     }
     let (len, extra_entries) = (bytes.get_u32_le() as usize, bytes.get_u16_le());
-    if bytes.len() < len { short(bytes.len(), len) } else { Ok((bytes.split_to(len), extra_entries)) }
+    if bytes.len() < len {
+        short(bytes.len(), len)
+    } else {
+        Ok((bytes.split_to(len), extra_entries))
+    }
 }
 
 #[cfg(test)]
@@ -124,13 +140,22 @@ mod tests {
     /// See "Entries" in `docs/wire-format.md`.
     #[test]
     fn of_many_entries_encodes_log_runs() {
-        let entries = [entry(1, 1), entry(2, 1), entry(3, 1), entry(4, 2), entry(5, 2)];
+        let entries = [
+            entry(1, 1),
+            entry(2, 1),
+            entry(3, 1),
+            entry(4, 2),
+            entry(5, 2),
+        ];
         let sent = Attachment::of_many(entries.iter(), &mut BytesMut::new());
         assert_eq!(read(sent.clone()).as_deref(), Ok(&entries[..]));
         let mut expected = Vec::new();
         for (of_generation, extra_entries) in [(&entries[..3], 2), (&entries[3..], 1)] {
             let (mut run, mut rest) = (Vec::new(), of_generation[1..].iter().peekable());
-            assert_eq!(run::encode(&of_generation[0], &mut rest, usize::MAX, &mut run), extra_entries);
+            assert_eq!(
+                run::encode(&of_generation[0], &mut rest, usize::MAX, &mut run),
+                extra_entries
+            );
             expected.extend([
                 (run.len() as u32).to_le_bytes().to_vec(),
                 extra_entries.to_le_bytes().to_vec(),
@@ -141,7 +166,10 @@ mod tests {
         assert_eq!(bytes, expected.concat());
         for cut in 1..bytes.len() {
             let cut = read(bytes.slice(..cut).into());
-            assert!(cut.is_err() || cut.as_deref() == Ok(&entries[..3]), "{cut:?}");
+            assert!(
+                cut.is_err() || cut.as_deref() == Ok(&entries[..3]),
+                "{cut:?}"
+            );
         }
     }
 }

@@ -19,7 +19,10 @@ pub fn describe<M: Message>(frame: Frame) -> (String, Option<RangeInclusive<Inde
             let mut entries = Vec::new();
             let is_complete = attachment.entries(&mut entries).is_ok();
             let bounds = entries.first().zip(entries.last()).filter(|_| is_complete);
-            (format!("{message:?}"), bounds.map(|(first, last)| first.index..=last.index))
+            (
+                format!("{message:?}"),
+                bounds.map(|(first, last)| first.index..=last.index),
+            )
         }
         other => (format!("{other:?}"), None),
     }

@@ -22,7 +22,13 @@ mod tests {
 
     #[test]
     fn digest_matches_golden_bytes_and_ignores_further_bytes() {
-        assert_eq!(encode(Index(5), 7), hex("0500000000000000 0700000000000000"));
-        assert_eq!(decode(hex("0500000000000000 0700000000000000 ff")), Ok((Index(5), 7)));
+        assert_eq!(
+            encode(Index(5), 7),
+            hex("0500000000000000 0700000000000000")
+        );
+        assert_eq!(
+            decode(hex("0500000000000000 0700000000000000 ff")),
+            Ok((Index(5), 7))
+        );
     }
 }

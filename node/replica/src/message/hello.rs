@@ -46,7 +46,9 @@ impl Hello {
     /// Decodes a hello, or returns `None` for an empty attachment. Later releases may append bytes.
     pub(crate) fn decode(attachment: Attachment) -> Result<Option<Self>, MessageError> {
         let from = &mut attachment.into_bytes();
-        let Ok(flags) = u8::take(from) else { return Ok(None) };
+        let Ok(flags) = u8::take(from) else {
+            return Ok(None);
+        };
         Ok(Some(Self {
             origin: <Optional>::take(from)?,
             initial: <Optional>::take(from)?,
@@ -64,13 +66,33 @@ mod tests {
 
     #[test]
     fn hello_encoding_matches_spec_and_rejects_truncation() {
-        let initial = InitialState { index: Index(9), content: [2; 16], stored: [3; 16] };
-        let origin = Origin { id: ClusterId([1; 16]), initial: None };
-        let hello = Hello { origin: Some(origin), initial: Some(initial), is_empty: false, is_ready: true };
+        let initial = InitialState {
+            index: Index(9),
+            content: [2; 16],
+            stored: [3; 16],
+        };
+        let origin = Origin {
+            id: ClusterId([1; 16]),
+            initial: None,
+        };
+        let hello = Hello {
+            origin: Some(origin),
+            initial: Some(initial),
+            is_empty: false,
+            is_ready: true,
+        };
         let bytes = hello.attachment().into_bytes();
         assert_eq!(
             bytes,
-            [&[2, 1][..], &[1; 16], &[0, 1], &9_u64.to_le_bytes(), &[2; 16], &[3; 16]].concat()
+            [
+                &[2, 1][..],
+                &[1; 16],
+                &[0, 1],
+                &9_u64.to_le_bytes(),
+                &[2; 16],
+                &[3; 16]
+            ]
+            .concat()
         );
         assert_eq!(Hello::decode(bytes.clone().into()), Ok(Some(hello)));
         assert_eq!(Hello::decode(Attachment::default()), Ok(None));

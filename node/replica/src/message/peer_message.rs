@@ -6,8 +6,8 @@ mod verdict;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    Generation, Incarnation, Index, Lane, Membership, Message, MessageError, NodeId, PayloadSchema, ReadId,
-    SnapshotMark, StoreId,
+    Generation, Incarnation, Index, Lane, Membership, Message, MessageError, NodeId, PayloadSchema,
+    ReadId, SnapshotMark, StoreId,
 };
 
 use crate::cluster_version::ClusterVersion;
@@ -26,31 +26,62 @@ pub(crate) enum PeerMessage<M> {
     /// A proposal that is forwarded to the leader of `generation`. No other node may accept it.
     Forward { generation: Generation },
     /// A forwarded proposal was not accepted, and never will be.
-    ForwardRefused { incarnation: Incarnation, sequence: u64, reason: ForwardRefusal },
+    ForwardRefused {
+        incarnation: Incarnation,
+        sequence: u64,
+        reason: ForwardRefusal,
+    },
     /// Requests a read index from the leader. With `lease`, the leader may use its lease.
-    Read { incarnation: Incarnation, id: ReadId, lease: bool },
+    Read {
+        incarnation: Incarnation,
+        id: ReadId,
+        lease: bool,
+    },
     /// The response to a `Read`. `index` is `None` if the read was rejected.
-    ReadResponse { incarnation: Incarnation, id: ReadId, index: Option<Index> },
+    ReadResponse {
+        incarnation: Incarnation,
+        id: ReadId,
+        index: Option<Index>,
+    },
     /// A clock query or its response.
     Clocks(ClockMessage),
     /// An admin request for the leader of `generation`. No other node may accept it.
-    AdminRequest { generation: Generation, incarnation: Incarnation, sequence: u64, request: AdminRequest },
+    AdminRequest {
+        generation: Generation,
+        incarnation: Incarnation,
+        sequence: u64,
+        request: AdminRequest,
+    },
     /// The outcome of an `AdminRequest`.
-    AdminRequestEnded { incarnation: Incarnation, sequence: u64, outcome: AdminOutcome },
+    AdminRequestEnded {
+        incarnation: Incarnation,
+        sequence: u64,
+        outcome: AdminOutcome,
+    },
     /// A chunk of a snapshot of `total` bytes.
-    Chunk { mark: SnapshotMark, total: u64, offset: u64 },
+    Chunk {
+        mark: SnapshotMark,
+        total: u64,
+        offset: u64,
+    },
     /// Acknowledges the snapshot at `index` up to `offset`. `offset` equals the total length once the snapshot is installed.
     ChunkAck { index: Index, offset: u64 },
     /// The leader asks a follower to send its newest snapshot to `to`, if that snapshot reaches index `least`.
     SnapshotDelegated { to: NodeId, least: Index },
     /// A follower reports the progress of a delegated snapshot transfer to `to`.
-    SnapshotProgress { to: NodeId, progress: TransferProgress },
+    SnapshotProgress {
+        to: NodeId,
+        progress: TransferProgress,
+    },
     /// Asks which store the receiver has recorded for the sender. The attachment is a [hello](crate::message::hello).
     StoreQuery,
     /// The response of a node that has no verdict. It carries only a hello. Versions before 0.1.2 drop it.
     Hello,
     /// The response to a [`StoreQuery`](Self::StoreQuery) or to any other message from the store `asked`. The attachment is a hello.
-    StoreVerdict { asked: StoreId, verdict: StoreVerdict },
+    StoreVerdict {
+        asked: StoreId,
+        verdict: StoreVerdict,
+    },
     /// A store that replaces the damaged store `lost` requests readmission.
     Readmit { lost: StoreId },
     /// The sender's version. `asks` requests the receiver's version. `schema` is the digest of the
@@ -159,7 +190,10 @@ impl<M: Message> PeerMessage<M> {
 
     /// Returns whether the message concerns only versions or addresses. Such messages are accepted before the handshake.
     pub(crate) const fn is_discovery(&self) -> bool {
-        matches!(self, Self::Version { .. } | Self::PayloadSchema(_) | Self::MembersWanted | Self::Members(_))
+        matches!(
+            self,
+            Self::Version { .. } | Self::PayloadSchema(_) | Self::MembersWanted | Self::Members(_)
+        )
     }
 }
 

@@ -25,11 +25,22 @@ const TRANSFER: u8 = 2;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum PlacementMessage {
     /// A member's periodic report. `last_move` informs a leader that missed the `Transfer`.
-    Report { generation: Generation, report: Report, last_move: Option<LeaderMove> },
+    Report {
+        generation: Generation,
+        report: Report,
+        last_move: Option<LeaderMove>,
+    },
     /// The leader's response to a report.
-    Status { generation: Generation, status: PlacementStatus },
+    Status {
+        generation: Generation,
+        status: PlacementStatus,
+    },
     /// The leader has begun a transfer to `to`, or to a member that its engine chooses.
-    Transfer { generation: Generation, to: Option<NodeId>, reason: MoveReason },
+    Transfer {
+        generation: Generation,
+        to: Option<NodeId>,
+        reason: MoveReason,
+    },
 }
 
 /// The facts about a member that the leader needs for placement.
@@ -56,7 +67,11 @@ pub(crate) struct Rank {
 impl Variants for PlacementMessage {
     fn put_fields(&self, out: &mut BytesMut) -> u8 {
         match self {
-            Self::Report { generation, report, last_move } => {
+            Self::Report {
+                generation,
+                report,
+                last_move,
+            } => {
                 generation.put(out);
                 report.rank.put(out);
                 report.can_lead.put(out);
@@ -70,7 +85,11 @@ impl Variants for PlacementMessage {
                 status.put(out);
                 FROM_LEADER
             }
-            Self::Transfer { generation, to, reason } => {
+            Self::Transfer {
+                generation,
+                to,
+                reason,
+            } => {
                 generation.put(out);
                 TRANSFER.put(out);
                 Padded::put(to, out);
@@ -89,13 +108,24 @@ impl Variants for PlacementMessage {
             let round_trips = RoundTrips::take(from)?;
             return Ok(Self::Report {
                 generation,
-                report: Report { rank, can_lead, round_trips },
+                report: Report {
+                    rank,
+                    can_lead,
+                    round_trips,
+                },
                 last_move,
             });
         }
         match u8::take(from)? {
-            STATUS => Ok(Self::Status { generation, status: Wire::take(from)? }),
-            TRANSFER => Ok(Self::Transfer { generation, to: Padded::take(from)?, reason: Wire::take(from)? }),
+            STATUS => Ok(Self::Status {
+                generation,
+                status: Wire::take(from)?,
+            }),
+            TRANSFER => Ok(Self::Transfer {
+                generation,
+                to: Padded::take(from)?,
+                reason: Wire::take(from)?,
+            }),
             _ => Err(MessageError("an unknown placement message")),
         }
     }
@@ -103,7 +133,12 @@ impl Variants for PlacementMessage {
 
 wire!(Rank { engine_priority, is_in_preferred_zone as Flag, priority });
 wire!(PlacementStatus { reason as OptionalReason, last_move as Optional });
-wire!(LeaderMove { from, to, generation, reason });
+wire!(LeaderMove {
+    from,
+    to,
+    generation,
+    reason
+});
 
 wire!(enum PlacementReason {
     1 => Elected {},

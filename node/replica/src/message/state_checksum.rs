@@ -21,9 +21,16 @@ wire!(StateChecksum { bytes, sum });
 impl StateChecksum {
     /// Computes the checksum of `snapshot`.
     pub(crate) fn of(snapshot: impl Snapshot) -> io::Result<Self> {
-        let mut checksum = Checksum { state: Self::default(), is_blank: true };
+        let mut checksum = Checksum {
+            state: Self::default(),
+            is_blank: true,
+        };
         snapshot.write_to(&mut checksum)?;
-        Ok(if checksum.is_blank { Self::default() } else { checksum.state })
+        Ok(if checksum.is_blank {
+            Self::default()
+        } else {
+            checksum.state
+        })
     }
 
     /// Returns whether the snapshot consists only of zeros, which means that its numbers are 0 and its lists are empty.

@@ -21,9 +21,16 @@ pub(crate) struct InitialState {
 
 impl InitialState {
     /// The state whose snapshot consists only of zeros.
-    pub(crate) const BLANK: Self = Self { index: Index::ZERO, content: [0; 16], stored: [0; 16] };
+    pub(crate) const BLANK: Self = Self {
+        index: Index::ZERO,
+        content: [0; 16],
+        stored: [0; 16],
+    };
     /// Stands for a state that the state machine failed to write.
-    pub(crate) const UNWRITABLE: Self = Self { content: [0xff; 16], ..Self::BLANK };
+    pub(crate) const UNWRITABLE: Self = Self {
+        content: [0xff; 16],
+        ..Self::BLANK
+    };
 
     /// Returns whether both describe the same state at the same index.
     pub(crate) fn matches(&self, other: &Self) -> bool {
@@ -32,7 +39,11 @@ impl InitialState {
     }
 }
 
-wire!(InitialState { index, content, stored });
+wire!(InitialState {
+    index,
+    content,
+    stored
+});
 
 /// Computes the digest of the bytes that are written to it, or read through it from `R`.
 #[derive(Debug)]
@@ -44,7 +55,10 @@ pub struct Digesting<R = ()> {
 impl<R> Digesting<R> {
     /// Returns a digest of no bytes.
     pub fn new(from: R) -> Self {
-        Self { sha: Sha256::new(), reader: from }
+        Self {
+            sha: Sha256::new(),
+            reader: from,
+        }
     }
 
     /// Returns the first 128 bits of the SHA-256 digest.

@@ -114,12 +114,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the stores that are rejected because the membership records another store for their node. This node's own store may be among
     /// them.
     pub fn refused_stores(&self) -> Vec<StoreRefusal> {
-        self.members.refused_stores(self.engine.membership(), &self.cx)
+        self.members
+            .refused_stores(self.engine.membership(), &self.cx)
     }
 
     /// Returns the progress of a rolling upgrade.
     pub fn upgrade(&self) -> Upgrade {
-        self.members.versions.upgrade(self.cx.identity.node, self.engine.membership())
+        self.members
+            .versions
+            .upgrade(self.cx.identity.node, self.engine.membership())
     }
 
     /// Returns a counter that increases whenever [`upgrade`](Self::upgrade) changes.
@@ -140,7 +143,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             "it transferred leadership"
         } else if has_newer_generation {
             "it saw a higher term or ballot"
-        } else if self.log.writes.is_writing() && now.since(self.log.last_disk_progress) >= disk_timeout {
+        } else if self.log.writes.is_writing()
+            && now.since(self.log.last_disk_progress) >= disk_timeout
+        {
             "its disk does not answer"
         } else {
             "it lost contact with a quorum"

@@ -46,14 +46,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             // The only voter has to save the state as a snapshot during this start, so report the failure now.
             Some(Err(failure)) if keeps_snapshots && is_only_voter && self.is_bootstrapping() => {
-                return Err(StartError::Log { node, problem: initial_state_error(&failure.0) });
+                return Err(StartError::Log {
+                    node,
+                    problem: initial_state_error(&failure.0),
+                });
             }
             Some(Err(_)) => Some(InitialState::UNWRITABLE),
             None => None,
         };
         if self.is_bootstrapping() {
             // Initial members compare their states, also a state that was restored from a backup. The only voter compares nothing.
-            self.bootstrap_with(initial.or_else(|| (!is_only_voter).then(|| applier.restored_state())));
+            self.bootstrap_with(
+                initial.or_else(|| (!is_only_voter).then(|| applier.restored_state())),
+            );
         } else if keeps_snapshots && initial.is_none_or(|state| state.index > Index::ZERO) {
             // The state may hold data that no entry contains, so a new member may need a snapshot instead of entry 1.
             self.guard_first_entry(applier.machine().applied().unwrap_or_default());

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 use consensus_api::{
-    Capabilities, EngineStatus, Generation, Identity, LogTime, Membership, Message, NodeId, Outgoing,
-    ProposalId, Role, Time,
+    Capabilities, EngineStatus, Generation, Identity, LogTime, Membership, Message, NodeId,
+    Outgoing, ProposalId, Role, Time,
 };
 
 use crate::config::NodeConfig;
@@ -110,7 +110,11 @@ impl Context {
 
     /// Returns the ID of a proposal or admin request of this incarnation.
     pub(crate) const fn proposal(&self, sequence: u64) -> ProposalId {
-        ProposalId { node: self.identity.node, incarnation: self.identity.incarnation, sequence }
+        ProposalId {
+            node: self.identity.node,
+            incarnation: self.identity.incarnation,
+            sequence,
+        }
     }
 
     /// Sends a message that does not come from the engine.
@@ -119,8 +123,16 @@ impl Context {
     }
 
     /// Sends an engine message without entries.
-    pub(crate) fn send_engine_message<M: Message>(&mut self, Outgoing { to, message, .. }: Outgoing<M>) {
-        self.send_with(to, &PeerMessage::Engine(message), Attachment::default(), None);
+    pub(crate) fn send_engine_message<M: Message>(
+        &mut self,
+        Outgoing { to, message, .. }: Outgoing<M>,
+    ) {
+        self.send_with(
+            to,
+            &PeerMessage::Engine(message),
+            Attachment::default(),
+            None,
+        );
     }
 
     /// Sends a message with its attachment. `forwards` is the sequence number of the proposal that the message forwards, if any.
@@ -135,11 +147,19 @@ impl Context {
             self.scratch.reserve(HEADS_BYTES);
         }
         let frame = message.to_frame(self.identity.store, attachment, &mut self.scratch);
-        self.frames.push(OutgoingFrame { to, lane: message.lane(), frame, forwards });
+        self.frames.push(OutgoingFrame {
+            to,
+            lane: message.lane(),
+            frame,
+            forwards,
+        });
     }
 
     /// Logs a warning for the operator, and keeps it for the node's status.
-    #[allow(clippy::needless_pass_by_value, reason = "nearly all callers pass a new string")]
+    #[allow(
+        clippy::needless_pass_by_value,
+        reason = "nearly all callers pass a new string"
+    )]
     pub(crate) fn warn(&mut self, warning: String) {
         self.warnings.now = self.now;
         self.warnings.warn(self.identity.node, &warning);
@@ -162,8 +182,12 @@ pub(crate) mod tests {
     use super::*;
     use crate::fixtures::identity;
 
-    const CAPABILITIES: Capabilities =
-        Capabilities { leader: true, leadership_transfer: true, membership_change: true, holes: false };
+    const CAPABILITIES: Capabilities = Capabilities {
+        leader: true,
+        leadership_transfer: true,
+        membership_change: true,
+        holes: false,
+    };
 
     /// Returns the context of node 1 in a cluster that node `leader` leads.
     pub(crate) fn context(leader: u64) -> Context {
@@ -178,9 +202,19 @@ pub(crate) mod tests {
     }
 
     fn led_by(leader: u64, term: u64) -> EngineStatus {
-        let role = if leader == 1 { Role::Leader } else { Role::Follower };
+        let role = if leader == 1 {
+            Role::Leader
+        } else {
+            Role::Follower
+        };
         let (generation, leader) = (Generation::new(term, NodeId(leader)), Some(NodeId(leader)));
-        EngineStatus { role, generation, leader, commit: Index::ZERO, last: Index::ZERO }
+        EngineStatus {
+            role,
+            generation,
+            leader,
+            commit: Index::ZERO,
+            last: Index::ZERO,
+        }
     }
 
     #[test]
@@ -190,6 +224,9 @@ pub(crate) mod tests {
         assert!(cx.leads_in(of_node_1(3)) && cx.has_led(of_node_1(3)));
         cx.set_engine_status(led_by(2, 4));
         assert!(!cx.leads_in(of_node_1(3)) && cx.has_led(of_node_1(3)));
-        assert!(!cx.has_led(of_node_1(2)), "an earlier incarnation may have led term 2");
+        assert!(
+            !cx.has_led(of_node_1(2)),
+            "an earlier incarnation may have led term 2"
+        );
     }
 }

@@ -32,14 +32,25 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if !self.buffers.sent.is_empty() {
                 let mut sent = std::mem::take(&mut self.buffers.sent);
                 let last = self.cx.engine_status.last;
-                sent.iter().for_each(|sent| self.apply.retention.record_sent(self.cx.now, sent, last));
+                sent.iter()
+                    .for_each(|sent| self.apply.retention.record_sent(self.cx.now, sent, last));
                 self.step_engine(Event::Sent(&sent));
                 sent.clear();
                 self.buffers.sent = sent;
-            } else if let Some(OwnEntries { message, attachment }) = self.buffers.own_entries.pop() {
+            } else if let Some(OwnEntries {
+                message,
+                attachment,
+            }) = self.buffers.own_entries.pop()
+            {
                 let from = self.cx.identity.node;
-                let Some(mut entries) = self.decode(from, attachment) else { continue };
-                self.step_engine(Event::Message { from, message, entries: &mut entries });
+                let Some(mut entries) = self.decode(from, attachment) else {
+                    continue;
+                };
+                self.step_engine(Event::Message {
+                    from,
+                    message,
+                    entries: &mut entries,
+                });
             } else {
                 break;
             }
@@ -51,7 +62,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn step_engine(&mut self, event: Event<'_, E::Message>) {
         self.engine.step(self.cx.now, event, &mut self.effects);
         self.cx.set_engine_status(self.engine.standing());
-        self.members.engine_stepped(&self.cx.engine_status, self.engine.membership());
+        self.members
+            .engine_stepped(&self.cx.engine_status, self.engine.membership());
     }
 
     #[inline]
@@ -78,7 +90,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             |replica, (id, index)| replica.requests.read_ended(id, index, &mut replica.cx),
         );
         self.execute_each(|effects| &mut effects.sends, Self::send);
-        self.execute_each(|effects| &mut effects.snapshots_needed, Self::provide_snapshot);
+        self.execute_each(
+            |effects| &mut effects.snapshots_needed,
+            Self::provide_snapshot,
+        );
         if let Some(cause) = self.effects.fatal.take() {
             self.stop(cause);
         }
@@ -102,9 +117,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Installs a snapshot from a peer, which replaces all entries up to its index.
     #[cold]
     pub(crate) fn install_snapshot(&mut self, mark: SnapshotMark) {
-        self.members.record_membership(self.cx.now, mark.index, mark.membership.clone());
+        self.members
+            .record_membership(self.cx.now, mark.index, mark.membership.clone());
         // The snapshot may contain proposals of its generation or an earlier generation. Those never appear as entries.
-        self.requests.proposals.end_covered_by_snapshot(mark.generation);
+        self.requests
+            .proposals
+            .end_covered_by_snapshot(mark.generation);
         self.log.commit = self.log.commit.max(mark.index);
         self.apply.snapshot = self.apply.snapshot.max(mark.index);
         self.apply.queue.skip_to(mark.index);
@@ -114,9 +132,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Routes the outcome of a proposal to the admin requests, to this node's proposals, or to the node that forwarded it.
     fn proposal_outcome(&mut self, proposal: ProposalId, outcome: Outcome) {
         if AdminRequests::is_admin_request(proposal) {
-            self.members.change_ended(proposal, outcome, self.engine.membership(), &mut self.cx);
+            self.members
+                .change_ended(proposal, outcome, self.engine.membership(), &mut self.cx);
         } else if self.requests.proposals.is_own_proposal(proposal) {
-            self.requests.proposal_ended(proposal.sequence, outcome, &self.cx);
+            self.requests
+                .proposal_ended(proposal.sequence, outcome, &self.cx);
         } else if matches!(outcome, Outcome::Refused(_)) {
             forwarding::refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
         }
@@ -130,23 +150,41 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             !is_to_self || outgoing.entries.is_some(),
             "an engine sends itself only messages with entries"
         );
-        let Some(range) = outgoing.entries else { return self.send_or_hold(outgoing) };
-        let Block { first, last, attachment } = match self.log.blocks.fill(to, range, &self.log.cache) {
+        let Some(range) = outgoing.entries else {
+            return self.send_or_hold(outgoing);
+        };
+        let Block {
+            first,
+            last,
+            attachment,
+        } = match self.log.blocks.fill(to, range, &self.log.cache) {
             Ok(block) => block,
             Err(load) => return self.cx.actions.extend(load.map(Action::Load)),
         };
         let bytes = attachment.len();
         if is_to_self {
-            self.buffers.own_entries.push(OwnEntries { message: outgoing.message, attachment });
-        } else if self.members.lacks_handshake(to, self.engine.membership(), &self.cx) {
+            self.buffers.own_entries.push(OwnEntries {
+                message: outgoing.message,
+                attachment,
+            });
+        } else if self
+            .members
+            .lacks_handshake(to, self.engine.membership(), &self.cx)
+        {
             self.members.query_store(to, &mut self.cx);
         } else if first == Index(1) && self.needs_a_snapshot(to) {
             self.apply.queue.replace_first_entry();
         } else {
             self.record_assertion(to, &outgoing.message);
-            self.cx.send_with(to, &PeerMessage::Engine(outgoing.message), attachment, None);
+            self.cx
+                .send_with(to, &PeerMessage::Engine(outgoing.message), attachment, None);
         }
-        self.buffers.sent.push(Sent { to, first, last, bytes });
+        self.buffers.sent.push(Sent {
+            to,
+            first,
+            last,
+            bytes,
+        });
     }
 
     /// Sends a message without entries, or holds it until the write that it depends on is durable.
@@ -185,6 +223,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns whether `member` needs a snapshot although the log still has entry 1, because the member may lack the initial state.
     fn needs_a_snapshot(&self, member: NodeId) -> bool {
         self.apply.queue.lacks_first_snapshot()
-            && !self.members.before_log.is_initial(member, self.engine.membership())
+            && !self
+                .members
+                .before_log
+                .is_initial(member, self.engine.membership())
     }
 }

@@ -46,8 +46,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn start_health_check(&mut self, now: Time) {
         let checks = self.health.get_or_insert_default();
         checks.surveys_started += 1;
-        checks.survey =
-            Some(Survey::new(self.cx.identity.incarnation.0.wrapping_add(checks.surveys_started), now));
+        checks.survey = Some(Survey::new(
+            self.cx
+                .identity
+                .incarnation
+                .0
+                .wrapping_add(checks.surveys_started),
+            now,
+        ));
         checks.query_at = now;
     }
 
@@ -74,18 +80,27 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         report.cluster_id = cx.origin.get().map(|origin| origin.id);
         report.version = Some(env!("CARGO_PKG_VERSION").to_owned());
         report.machine_version = self.members.versions.own.machine;
-        report.uptime_seconds = cx.health_enabled_at.map_or(0, |start| now.since(start).as_secs());
+        report.uptime_seconds = cx
+            .health_enabled_at
+            .map_or(0, |start| now.since(start).as_secs());
         report.zone = cx.config.own_zone().map(str::to_owned);
-        for problem in report.problems.iter_mut().filter(|problem| problem.kind == ProblemKind::StoreRefused)
+        for problem in report
+            .problems
+            .iter_mut()
+            .filter(|problem| problem.kind == ProblemKind::StoreRefused)
         {
-            if let Some(cause) =
-                problem.node.and_then(|node| self.members.foreign_cluster_warning(node, status))
+            if let Some(cause) = problem
+                .node
+                .and_then(|node| self.members.foreign_cluster_warning(node, status))
             {
                 (problem.kind, problem.cause) = (ProblemKind::ClusterMismatch, cause);
             }
         }
-        let in_flight =
-            if log.writes.is_writing() { now.since(log.last_disk_progress) } else { Duration::ZERO };
+        let in_flight = if log.writes.is_writing() {
+            now.since(log.last_disk_progress)
+        } else {
+            Duration::ZERO
+        };
         // A write to a full disk waits for space.
         let disk = if log.disk_space.is_full() {
             Some(local::disk_full())
@@ -94,23 +109,37 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         };
         findings.conditions.extend(disk);
         local::add_findings(&mut report, findings, &cx.config);
-        self.health.get_or_insert_default().own_problems.set_start_times(&mut report.problems);
+        self.health
+            .get_or_insert_default()
+            .own_problems
+            .set_start_times(&mut report.problems);
         report
     }
 
     /// Responds to queries with `report`, and advances the health check. Returns the result of a check that has ended.
-    pub fn advance_health(&mut self, now: Time, status: &Status, report: MemberReport) -> Option<Health> {
+    pub fn advance_health(
+        &mut self,
+        now: Time,
+        status: &Status,
+        report: MemberReport,
+    ) -> Option<Health> {
         let (checks, cx) = (self.health.as_mut()?, &mut self.cx);
         for (to, survey) in mem::take(&mut checks.queries) {
             let message: NodeMessage = PeerMessage::HealthReport { survey };
             cx.send_with(to, &message, Bytes::from(report.encode()).into(), None);
         }
         checks.has_new_report = false;
-        let (survey, wall, timeout) = (checks.survey.as_mut()?, report.wall, cx.config.health_timeout);
+        let (survey, wall, timeout) = (
+            checks.survey.as_mut()?,
+            report.wall,
+            cx.config.health_timeout,
+        );
         survey.record(report, now, wall);
         survey.voters_needed = Some(self.engine.voters_needed());
-        let awaited =
-            status.membership.members().filter(|node| survey.waits_for(*node, status, &checks.peers));
+        let awaited = status
+            .membership
+            .members()
+            .filter(|node| survey.waits_for(*node, status, &checks.peers));
         let awaited: Vec<NodeId> = awaited.collect();
         if awaited.is_empty() || now >= survey.started_at + timeout {
             return self.finish_health_check(now, wall, status);
@@ -118,7 +147,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if now >= checks.query_at {
             checks.query_at = (now + timeout / QUERIES_MAX).min(survey.started_at + timeout);
             for node in awaited.into_iter().filter(|node| *node != status.node) {
-                match checks.peers.get(&node).and_then(|peer| peer.supports_health) {
+                match checks
+                    .peers
+                    .get(&node)
+                    .and_then(|peer| peer.supports_health)
+                {
                     Some(true) => cx.send(node, PeerMessage::HealthQuery { survey: survey.id }),
                     Some(false) => {}
                     None => self.members.versions.send_version(node, true, cx),
@@ -131,8 +164,14 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn finish_health_check(&mut self, now: Time, wall: LogTime, status: &Status) -> Option<Health> {
         let (checks, config) = (self.health.as_mut()?, &self.cx.config);
         let before = |age: Duration| LogTime(wall.0.saturating_sub(age.as_millis() as u64));
-        checks.peers.retain(|node, _| status.membership.contains(*node));
-        let mut health = checks.survey.take()?.finish(status, &checks.peers, config.clock_ahead_max, wall);
+        checks
+            .peers
+            .retain(|node, _| status.membership.contains(*node));
+        let mut health =
+            checks
+                .survey
+                .take()?
+                .finish(status, &checks.peers, config.clock_ahead_max, wall);
         health.cluster = self.cx.identity.cluster.to_string();
         health.warnings = self
             .cx
@@ -140,13 +179,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             .with_times()
             .map(|(at, text)| (before(now.since(at)), text.to_owned()))
             .collect();
-        checks.cluster_problems.set_start_times(&mut health.problems);
+        checks
+            .cluster_problems
+            .set_start_times(&mut health.problems);
         // Versions differ during every rolling upgrade.
-        health
-            .problems
-            .retain(|it| it.kind != ProblemKind::VersionSkew || it.since <= before(config.version_skew_max));
+        health.problems.retain(|it| {
+            it.kind != ProblemKind::VersionSkew || it.since <= before(config.version_skew_max)
+        });
         if !self.cx.is_hosted {
-            checks.cluster_problems.log_changes(status.node, &health.problems, before(config.health_timeout));
+            checks.cluster_problems.log_changes(
+                status.node,
+                &health.problems,
+                before(config.health_timeout),
+            );
         }
         Some(health)
     }
@@ -171,15 +216,28 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Records the store that `peer` has sent a handshake from.
     pub(super) fn record_handshake_store(&mut self, peer: NodeId, store: StoreId) {
         if self.cx.health_enabled_at.is_some()
-            && self.engine.membership().store(peer).is_some_and(|known| known != store)
+            && self
+                .engine
+                .membership()
+                .store(peer)
+                .is_some_and(|known| known != store)
         {
-            self.health.get_or_insert_default().peers.entry(peer).or_default().other_store = Some(store);
+            self.health
+                .get_or_insert_default()
+                .peers
+                .entry(peer)
+                .or_default()
+                .other_store = Some(store);
         }
     }
 
     /// Forgets what may change when `peer` restarts.
     pub(super) fn forget_health_peer(&mut self, peer: NodeId) {
-        if let Some(known) = self.health.as_mut().and_then(|checks| checks.peers.get_mut(&peer)) {
+        if let Some(known) = self
+            .health
+            .as_mut()
+            .and_then(|checks| checks.peers.get_mut(&peer))
+        {
             (known.supports_health, known.other_store) = (None, None);
         }
     }
@@ -187,7 +245,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Records whether `peer` responds to health queries.
     pub(super) fn set_supports_health(&mut self, peer: NodeId, supports_health: bool) {
         // A replica that has never run a check asks again when it needs to know.
-        let Some(checks) = self.health.as_mut().filter(|_| self.engine.membership().contains(peer)) else {
+        let Some(checks) = self
+            .health
+            .as_mut()
+            .filter(|_| self.engine.membership().contains(peer))
+        else {
             return;
         };
         let known = checks.peers.entry(peer).or_default();
@@ -206,17 +268,24 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     pub(super) fn health_report_received(&mut self, from: NodeId, id: u64, bytes: &[u8]) {
-        let Some(checks) = &mut self.health else { return };
-        let Some(survey) = checks.survey.as_mut().filter(|survey| survey.id == id) else { return };
+        let Some(checks) = &mut self.health else {
+            return;
+        };
+        let Some(survey) = checks.survey.as_mut().filter(|survey| survey.id == id) else {
+            return;
+        };
         match MemberReport::decode(bytes) {
             Ok(report) if report.node == from => {
                 let peer = checks.peers.entry(from).or_default();
                 peer.other_store = None;
-                (peer.client_address, peer.zone) = (report.client_address.clone(), report.zone.clone());
+                (peer.client_address, peer.zone) =
+                    (report.client_address.clone(), report.zone.clone());
                 survey.record(report, self.cx.now, self.cx.wall);
                 checks.has_new_report = true;
             }
-            _ => self.cx.warn(format!("node {from} sent an invalid health report")),
+            _ => self
+                .cx
+                .warn(format!("node {from} sent an invalid health report")),
         }
     }
 }

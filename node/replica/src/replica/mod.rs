@@ -30,11 +30,13 @@ pub(crate) mod warnings;
 use bytes::Bytes;
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, Sent, SessionOp, Time, WriteSeq,
+    DiskSpace, Effects, Engine, Entry, Error, Event, Index, LogTime, Sent, SessionOp, Time,
+    WriteSeq,
 };
 
 pub use outputs::{
-    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs, Tickets,
+    Action, ApplyWork, Chunk, ChunkRead, ChunkWrite, Load, LoadPurpose, OutgoingFrame, Outputs,
+    Tickets,
 };
 pub use recovery::ReplicaSetup;
 
@@ -66,7 +68,11 @@ struct Buffers<M> {
 
 impl<M> Default for Buffers<M> {
     fn default() -> Self {
-        Self { entries: Vec::new(), sent: Vec::new(), own_entries: Vec::new() }
+        Self {
+            entries: Vec::new(),
+            sent: Vec::new(),
+            own_entries: Vec::new(),
+        }
     }
 }
 
@@ -103,22 +109,32 @@ pub struct Replica<E: Engine, P, R> {
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Queues an encoded command for proposal.
     pub fn propose(&mut self, now: Time, command: Bytes, ticket: P) {
-        self.requests.proposals.push(now, QueuedCommand::Command(command), ticket);
+        self.requests
+            .proposals
+            .push(now, QueuedCommand::Command(command), ticket);
     }
 
     /// Queues `count` commands, encoded as in an entry, for proposal in the same entry.
     pub fn propose_batch(&mut self, now: Time, count: u32, commands: Bytes, ticket: P) {
-        self.requests.proposals.push(now, QueuedCommand::Batch(count, commands), ticket);
+        self.requests
+            .proposals
+            .push(now, QueuedCommand::Batch(count, commands), ticket);
     }
 
     /// Queues a session request for proposal.
     pub fn propose_in_session(&mut self, now: Time, op: SessionOp, command: Bytes, ticket: P) {
-        self.requests.proposals.push(now, QueuedCommand::InSession(Box::new(op), command), ticket);
+        self.requests
+            .proposals
+            .push(now, QueuedCommand::InSession(Box::new(op), command), ticket);
     }
 
     /// Proposes the digest of this replica's state after entry `index`, so that the other replicas can compare it.
     pub fn report_digest(&mut self, now: Time, index: Index, digest: u64) {
-        self.requests.proposals.push_internal(now, InternalProposal::Digest, digest::encode(index, digest));
+        self.requests.proposals.push_internal(
+            now,
+            InternalProposal::Digest,
+            digest::encode(index, digest),
+        );
     }
 
     /// Queues a linearizable read.
@@ -130,8 +146,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn read_at(&mut self, now: Time, level: ReadLevel, ticket: R) {
         match level {
             // This read is ready at once, so it does not wake a quiescent group.
-            ReadLevel::AtLeast(index) if index <= self.apply.queue.applied() => self.out.reads.push(ticket),
-            _ => self.requests.reads.push(now, level, ticket, &mut self.out.reads),
+            ReadLevel::AtLeast(index) if index <= self.apply.queue.applied() => {
+                self.out.reads.push(ticket)
+            }
+            _ => self
+                .requests
+                .reads
+                .push(now, level, ticket, &mut self.out.reads),
         }
     }
 
@@ -139,10 +160,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn durable(&mut self, now: Time, seq: WriteSeq) {
         self.cx.now = now;
         self.log.writes.durable(seq);
-        self.log.slow_syncs.record(now, now.since(self.log.last_disk_progress), &self.cx.config);
+        self.log
+            .slow_syncs
+            .record(now, now.since(self.log.last_disk_progress), &self.cx.config);
         self.log.last_disk_progress = now;
         self.release_held();
-        self.transfers.mark_durable(seq, self.log.commit, &mut self.cx);
+        self.transfers
+            .mark_durable(seq, self.log.commit, &mut self.cx);
         self.step(Event::Durable(seq));
     }
 
@@ -160,7 +184,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         (self.cx.now, self.cx.wall) = (now, wall);
         debug_assert!(
-            !self.members.is_steady() || self.members.has_no_work(self.engine.membership(), &self.cx),
+            !self.members.is_steady()
+                || self.members.has_no_work(self.engine.membership(), &self.cx),
             "steady members have no work"
         );
         self.maintain_members(Self::continue_bootstrap);
@@ -240,7 +265,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns whether this node has a leader, and committed entries wait because the state machine has a backlog.
     fn is_apply_behind(&self) -> bool {
         let queue = &self.apply.queue;
-        self.cx.engine_status.leader.is_some() && queue.next() <= self.log.commit && !queue.has_capacity()
+        self.cx.engine_status.leader.is_some()
+            && queue.next() <= self.log.commit
+            && !queue.has_capacity()
     }
 
     /// Runs membership upkeep, unless the members are steady, which is the common case.
@@ -293,7 +320,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[doc(hidden)]
     #[inline]
     pub fn frames(&mut self) -> &mut Vec<OutgoingFrame> {
-        debug_assert!(self.out.frames.is_empty(), "frames are taken from one place");
+        debug_assert!(
+            self.out.frames.is_empty(),
+            "frames are taken from one place"
+        );
         &mut self.cx.frames
     }
 
@@ -301,15 +331,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[doc(hidden)]
     #[inline]
     pub fn has_failures_or_actions(&self) -> bool {
-        let Self { cx, requests, out, .. } = self;
-        let uncollected = cx.actions.len() + requests.proposals.failed.len() + requests.reads.failed.len();
+        let Self {
+            cx, requests, out, ..
+        } = self;
+        let uncollected =
+            cx.actions.len() + requests.proposals.failed.len() + requests.reads.failed.len();
         uncollected + out.actions.len() + out.failed.len() + out.failed_reads.len() > 0
     }
 
     /// Stops the replica. It accepts, writes and sends nothing more, and fails all pending requests.
     pub fn stop(&mut self, cause: String) {
         if self.stopped.is_none() {
-            let error = Error::Stopped { cause: cause.as_str().into() };
+            let error = Error::Stopped {
+                cause: cause.as_str().into(),
+            };
             self.requests.fail_queued(&error);
             self.requests.proposals.fail_waiting();
             self.members.admin.fail(&error, &mut self.cx);
@@ -320,7 +355,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Fails all reads and all commands that are not proposed yet, before a graceful stop. Proposals in flight continue.
     pub fn refuse_queued(&mut self, cause: &str) {
-        self.requests.fail_queued(&Error::Stopped { cause: cause.into() });
+        self.requests.fail_queued(&Error::Stopped {
+            cause: cause.into(),
+        });
     }
 
     /// Logs a warning for the operator, and keeps it for the node's status.

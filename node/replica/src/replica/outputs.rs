@@ -108,7 +108,10 @@ impl<P> Tickets<P> {
     /// Returns the tickets of an entry whose first `timed_out` commands have none.
     #[doc(hidden)]
     pub fn new(timed_out: u32, tickets: Vec<P>) -> Self {
-        Self { timed_out, tickets: tickets.into_iter() }
+        Self {
+            timed_out,
+            tickets: tickets.into_iter(),
+        }
     }
 
     /// Takes the next ticket if `is_expired` selects it. `commands` returns the number of responses that a ticket still expects.
@@ -118,7 +121,12 @@ impl<P> Tickets<P> {
         is_expired: impl Fn(&P) -> bool,
         commands: impl Fn(&P) -> u32,
     ) -> Option<P> {
-        self.timed_out += commands(self.tickets.as_slice().first().filter(|ticket| is_expired(ticket))?);
+        self.timed_out += commands(
+            self.tickets
+                .as_slice()
+                .first()
+                .filter(|ticket| is_expired(ticket))?,
+        );
         self.tickets.next()
     }
 

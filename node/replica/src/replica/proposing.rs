@@ -13,7 +13,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(crate) fn propose_queued(&mut self) {
         let (effective, proposals) = (self.engine.membership(), &mut self.requests.proposals);
         if !self.members.is_steady()
-            && !self.members.versions.schemas.refuse_unreadable(effective, proposals, &mut self.cx)
+            && !self
+                .members
+                .versions
+                .schemas
+                .refuse_unreadable(effective, proposals, &mut self.cx)
         {
             return;
         }
@@ -21,13 +25,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             && self.engine.takes_proposals()
             && self.requests.forwarding.backoff.is_over(self.cx.now)
         {
-            let Some(leader) = self.requests.forwarding.leader(&self.cx) else { return };
+            let Some(leader) = self.requests.forwarding.leader(&self.cx) else {
+                return;
+            };
             let generation = self.cx.engine_status.generation;
             if E::CAPABILITIES.leader && self.requests.proposals.has_earlier_in_flight(generation) {
                 return;
             }
             let log_time = self.log_clock.log_time(self.cx.now);
-            let Some(time) = self.requests.forwarding.time_for_new_entries(leader, log_time, &self.cx) else {
+            let Some(time) = self
+                .requests
+                .forwarding
+                .time_for_new_entries(leader, log_time, &self.cx)
+            else {
                 return;
             };
             let Some(entry) = self.requests.proposals.next_entry(time, generation) else {
@@ -36,7 +46,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if leader != self.cx.identity.node {
                 let forwards = Some(entry.proposal.sequence);
                 let message = NodeMessage::Forward { generation };
-                self.cx.send_with(leader, &message, Attachment::of(&entry), forwards);
+                self.cx
+                    .send_with(leader, &message, Attachment::of(&entry), forwards);
                 continue;
             }
             self.count_writes(&entry);
@@ -52,10 +63,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// A frame may be duplicated or delayed. So each sequence number is considered once, and a rejection is sent only if this incarnation
     /// of the leader never accepted the proposal. If an earlier incarnation led `generation`, the outcome is unknown, and this node does
     /// not respond.
-    pub(crate) fn handle_forwarded_proposal(&mut self, generation: Generation, from: NodeId, entry: Entry) {
+    pub(crate) fn handle_forwarded_proposal(
+        &mut self,
+        generation: Generation,
+        from: NodeId,
+        entry: Entry,
+    ) {
         let proposal = entry.proposal;
         if proposal.node != from || !is_valid_proposal(&entry) {
-            return self.cx.warn(format!("node {from} forwarded an invalid proposal; it was dropped"));
+            return self.cx.warn(format!(
+                "node {from} forwarded an invalid proposal; it was dropped"
+            ));
         }
         let members = self.engine.membership();
         if !self.requests.forwarding.is_new(proposal, members) {
@@ -93,7 +111,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         match (forwards, error) {
             (Some(sequence), SendError::TooLarge) => {
                 let reason = format!("the request makes a larger frame than node {to} accepts");
-                self.requests.proposals.end(sequence, &Error::Refused { reason });
+                self.requests
+                    .proposals
+                    .end(sequence, &Error::Refused { reason });
             }
             (Some(sequence), error) => {
                 if error == SendError::Unreachable {
@@ -102,7 +122,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 self.requests.retry_later(sequence, &self.cx);
             }
             (None, SendError::TooLarge) => {
-                self.cx.warn(format!("a frame was dropped: it is larger than node {to} accepts"));
+                self.cx.warn(format!(
+                    "a frame was dropped: it is larger than node {to} accepts"
+                ));
             }
             (None, SendError::Full) => self.step(Event::Unreachable(to)),
             (None, _) => {}
@@ -112,14 +134,25 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Requests a read index for all queued reads, with one round for lease reads and another for the other reads.
     pub(crate) fn begin_reads(&mut self) {
         let generation = self.cx.engine_status.generation;
-        self.requests.reads.retry_stale_rounds(self.cx.now, generation);
-        let Some(leader) = self.requests.forwarding.leader(&self.cx) else { return };
+        self.requests
+            .reads
+            .retry_stale_rounds(self.cx.now, generation);
+        let Some(leader) = self.requests.forwarding.leader(&self.cx) else {
+            return;
+        };
         while let Some((id, lease)) = self.requests.reads.begin(self.cx.now, generation) {
             if leader == self.cx.identity.node {
                 self.step(read_event(id, lease));
             } else {
                 let incarnation = self.cx.identity.incarnation;
-                self.cx.send(leader, PeerMessage::Read { incarnation, id, lease });
+                self.cx.send(
+                    leader,
+                    PeerMessage::Read {
+                        incarnation,
+                        id,
+                        lease,
+                    },
+                );
             }
         }
     }
@@ -137,5 +170,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 }
 
 pub(crate) fn read_event<M>(id: ReadId, lease: bool) -> Event<'static, M> {
-    if lease { Event::LeaseRead(id) } else { Event::Read(id) }
+    if lease {
+        Event::LeaseRead(id)
+    } else {
+        Event::Read(id)
+    }
 }

@@ -58,7 +58,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.is_idle()
             && self.engine.may_rest()
             && !self.is_version_pending()
-            && !self.placement.as_ref().is_some_and(|placement| placement.is_moving(self.cx.now))
+            && !self
+                .placement
+                .as_ref()
+                .is_some_and(|placement| placement.is_moving(self.cx.now))
     }
 
     /// Returns whether nothing is in progress outside the engine.
@@ -86,8 +89,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the frame head of this leader's heartbeat for the member `to`.
     pub fn heartbeat(&self, to: NodeId) -> Option<Bytes> {
         let message = PeerMessage::Engine(self.engine.heartbeat(to)?);
-        let frame =
-            message.to_frame(self.cx.identity.store, Attachment::default(), &mut bytes::BytesMut::new());
+        let frame = message.to_frame(
+            self.cx.identity.store,
+            Attachment::default(),
+            &mut bytes::BytesMut::new(),
+        );
         Some(Bytes::copy_from_slice(&frame.head))
     }
 
@@ -95,7 +101,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn handle_leader_heartbeat(&mut self, now: Time, from: NodeId, head: Bytes) {
         self.cx.now = now;
         let sent = self.cx.frames.len();
-        self.handle_frame(from, Frame { head, body: Bytes::new() });
+        self.handle_frame(
+            from,
+            Frame {
+                head,
+                body: Bytes::new(),
+            },
+        );
         self.cx.frames.truncate(sent);
         self.rollback.resend_history(from);
     }
@@ -109,7 +121,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sends the digest of the command schema to all members, unless it has been sent.
     pub fn broadcast_schema_digest(&mut self, now: Time) {
         self.cx.now = now;
-        self.members.versions.broadcast_schema_digest(self.engine.membership(), &mut self.cx);
+        self.members
+            .versions
+            .broadcast_schema_digest(self.engine.membership(), &mut self.cx);
     }
 
     /// Makes the engine campaign early. See [`Engine::hasten_election`].
@@ -133,8 +147,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Limits the entry cache and the apply queue to this replica's part of its host's budgets.
     pub fn limit_memory(&mut self, cache_bytes: usize, apply_bytes: usize) {
-        self.log.cache.set_bytes_max(cache_bytes.min(self.cx.config.cache_bytes_max));
-        self.apply.queue.set_bytes_max(apply_bytes.clamp(1, self.cx.config.apply_bytes_max));
+        self.log
+            .cache
+            .set_bytes_max(cache_bytes.min(self.cx.config.cache_bytes_max));
+        self.apply
+            .queue
+            .set_bytes_max(apply_bytes.clamp(1, self.cx.config.apply_bytes_max));
     }
 
     /// Requests a snapshot and a compaction, because the shared log needs the space. Only entries that lagging members need are retained.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use consensus_api::{
-    Effects, Engine, Event, Generation, Identity, Index, LogSummary, Membership, NodeId, Op, Recovered,
-    Setup, SnapshotMark, StartError, Time,
+    Effects, Engine, Event, Generation, Identity, Index, LogSummary, Membership, NodeId, Op,
+    Recovered, Setup, SnapshotMark, StartError, Time,
 };
 
 use crate::config::NodeConfig;
@@ -50,14 +50,38 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// # Errors
     /// [`StartError`] if the log does not match the snapshot or the options.
     pub fn new(setup: ReplicaSetup<E::Options>, recovered: Recovered) -> Result<Self, StartError> {
-        let ReplicaSetup { identity, initial_members, snapshot, now, seed, config, engine, is_hosted } =
-            setup;
+        let ReplicaSetup {
+            identity,
+            initial_members,
+            snapshot,
+            now,
+            seed,
+            config,
+            engine,
+            is_hosted,
+        } = setup;
         let config = Arc::new(config);
-        let Recovered { outline: mut summary, notes: mut warnings, is_substitute, .. } = recovered;
-        let (node, timing, flow, mut effects) =
-            (identity.node, config.timing(), config.flow(), Effects::new());
-        let setup =
-            Setup { node, founders: initial_members.clone(), now, seed, timing, flow, options: engine };
+        let Recovered {
+            outline: mut summary,
+            notes: mut warnings,
+            is_substitute,
+            ..
+        } = recovered;
+        let (node, timing, flow, mut effects) = (
+            identity.node,
+            config.timing(),
+            config.flow(),
+            Effects::new(),
+        );
+        let setup = Setup {
+            node,
+            founders: initial_members.clone(),
+            now,
+            seed,
+            timing,
+            flow,
+            options: engine,
+        };
         if is_rolled_back(&summary) {
             return Err(rollback_error(node));
         }
@@ -77,7 +101,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             None => write_initial_members(&mut summary, &initial_members, &mut effects),
         }
         warn_of_other_members(&summary, &initial_members, &mut warnings);
-        warnings.extend(config.placement_warning(E::CAPABILITIES.leadership_transfer).map(str::to_owned));
+        warnings.extend(
+            config
+                .placement_warning(E::CAPABILITIES.leadership_transfer)
+                .map(str::to_owned),
+        );
         let (marked, restored) = check_snapshot(identity.node, &summary, snapshot.as_ref())?;
         let engine = E::recover(setup, &summary)?;
         let members = Members::recover(
@@ -107,12 +135,21 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             out: Outputs::default(),
             cx: Context {
                 is_hosted,
-                ..Context::new(identity, origin, config, E::CAPABILITIES, engine.standing(), now)
+                ..Context::new(
+                    identity,
+                    origin,
+                    config,
+                    E::CAPABILITIES,
+                    engine.standing(),
+                    now,
+                )
             },
             engine,
             effects,
         };
-        warnings.into_iter().for_each(|warning| replica.cx.warn(warning));
+        warnings
+            .into_iter()
+            .for_each(|warning| replica.cx.warn(warning));
         if let Some(mark) = snapshot.filter(|mark| mark.index > marked) {
             // The snapshot was complete, but the node stopped before the log recorded it.
             replica.step(Event::SnapshotReceived { from: node, mark });
@@ -131,7 +168,10 @@ fn write_initial_members<M>(
     effects: &mut Effects<M>,
 ) {
     if summary.snapshot.is_none() {
-        let mark = SnapshotMark { membership: initial_members.clone(), ..SnapshotMark::default() };
+        let mark = SnapshotMark {
+            membership: initial_members.clone(),
+            ..SnapshotMark::default()
+        };
         effects.write(Op::SnapshotMark(mark.clone()));
         summary.snapshot = Some(mark);
     }
@@ -144,16 +184,21 @@ fn begin_after_snapshot<M>(
     snapshot: Option<&SnapshotMark>,
     effects: &mut Effects<M>,
 ) {
-    let is_initial = |mark: &&SnapshotMark| mark.index > Index::ZERO && mark.generation == Generation::ZERO;
+    let is_initial =
+        |mark: &&SnapshotMark| mark.index > Index::ZERO && mark.generation == Generation::ZERO;
     let is_unused = summary.hard_state.is_none() && summary.runs().is_empty();
     let begins_earlier = |mark: &&SnapshotMark| match &summary.snapshot {
         Some(logged) => is_unused && is_initial(&logged) && logged.index < mark.index,
         None => *summary == LogSummary::default(),
     };
     if let Some(mark) = snapshot.filter(is_initial).filter(begins_earlier) {
-        for op in
-            [Op::SnapshotMark(mark.clone()), Op::Compact { upto: mark.index, generation: mark.generation }]
-        {
+        for op in [
+            Op::SnapshotMark(mark.clone()),
+            Op::Compact {
+                upto: mark.index,
+                generation: mark.generation,
+            },
+        ] {
             summary.replay(&op);
             effects.write(op);
         }
@@ -166,7 +211,10 @@ fn check_snapshot(
     summary: &LogSummary,
     snapshot: Option<&SnapshotMark>,
 ) -> Result<(Index, Index), StartError> {
-    let marked = summary.snapshot.as_ref().map_or(Index::ZERO, |mark| mark.index);
+    let marked = summary
+        .snapshot
+        .as_ref()
+        .map_or(Index::ZERO, |mark| mark.index);
     let restored = snapshot.map_or(Index::ZERO, |mark| mark.index);
     if restored < marked {
         return Err(StartError::snapshot_missing(node, marked, restored));
@@ -175,17 +223,34 @@ fn check_snapshot(
 }
 
 /// Adds a warning if the configured initial members differ from the membership in the log.
-fn warn_of_other_members(summary: &LogSummary, initial_members: &Membership, warnings: &mut Vec<String>) {
-    let newest = summary.memberships().last().and_then(|entry| Membership::decode(&entry.body).ok());
-    let in_log = newest.or_else(|| summary.snapshot.as_ref().map(|mark| mark.membership.clone()));
+fn warn_of_other_members(
+    summary: &LogSummary,
+    initial_members: &Membership,
+    warnings: &mut Vec<String>,
+) {
+    let newest = summary
+        .memberships()
+        .last()
+        .and_then(|entry| Membership::decode(&entry.body).ok());
+    let in_log = newest.or_else(|| {
+        summary
+            .snapshot
+            .as_ref()
+            .map(|mark| mark.membership.clone())
+    });
     let ids = |membership: &Membership| {
         let mut members: Vec<_> = membership.members().collect();
         members.sort_unstable();
-        members.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+        members
+            .iter()
+            .map(ToString::to_string)
+            .collect::<Vec<_>>()
+            .join(", ")
     };
     // A node that waits to be added was given no members.
-    let differs =
-        |in_log: &Membership| !initial_members.voters().is_empty() && ids(in_log) != ids(initial_members);
+    let differs = |in_log: &Membership| {
+        !initial_members.voters().is_empty() && ids(in_log) != ids(initial_members)
+    };
     if let Some(in_log) = in_log.filter(differs) {
         warnings.push(format!(
             "the members given ({}) differ from those in the log ({}); the node uses the members in the log",

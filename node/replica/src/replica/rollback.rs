@@ -17,7 +17,9 @@ use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::health::{Condition, Findings, ProblemKind};
-use consensus_api::{DurableState, Engine, Index, Message, NodeId, Role, StartError, StoreId, Time, Wire};
+use consensus_api::{
+    DurableState, Engine, Index, Message, NodeId, Role, StartError, StoreId, Time, Wire,
+};
 
 use crate::message::attachment::Attachment;
 use crate::message::peer_message::NodeMessage;
@@ -72,7 +74,11 @@ impl History {
     /// Extends the history to include `state`.
     fn extend(&mut self, state: DurableState) {
         if state > self.recovered {
-            self.first = if self.first > self.recovered { self.first.min(state) } else { state };
+            self.first = if self.first > self.recovered {
+                self.first.min(state)
+            } else {
+                state
+            };
             self.last = self.last.max(state);
         }
     }
@@ -81,12 +87,19 @@ impl History {
 impl RollbackGuard {
     /// Returns a guard for the recovered `engine`. `restored` is the last index of the newest snapshot, which the log may not record yet.
     pub(crate) fn new(engine: &impl Engine, store: StoreId, restored: Index) -> Self {
-        let history = engine.recovered_state().filter(|_| store != StoreId::default()).map(|state| History {
-            recovered: DurableState::new(state.generation, state.index.max(restored)),
-            first: DurableState::default(),
-            last: DurableState::default(),
-        });
-        Self { history, peers: BTreeMap::default(), witness: None }
+        let history = engine
+            .recovered_state()
+            .filter(|_| store != StoreId::default())
+            .map(|state| History {
+                recovered: DurableState::new(state.generation, state.index.max(restored)),
+                first: DurableState::default(),
+                last: DurableState::default(),
+            });
+        Self {
+            history,
+            peers: BTreeMap::default(),
+            witness: None,
+        }
     }
 
     /// Schedules sending the history again, because frames to `peer` may have been lost.
@@ -99,7 +112,11 @@ impl RollbackGuard {
     /// Handles a new connection to `peer`, which may have restarted.
     pub(crate) fn peer_connected(&mut self, peer: NodeId, cx: &mut Context) {
         self.resend_history(peer);
-        if let Some(known) = self.peers.get(&peer).filter(|known| known.seen != DurableState::default()) {
+        if let Some(known) = self
+            .peers
+            .get(&peer)
+            .filter(|known| known.seen != DurableState::default())
+        {
             send_states(peer, known.store, &[known.seen], cx);
         }
     }
@@ -109,7 +126,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Records the state that an outgoing engine message asserts. Sends the history first, if it is due.
     #[inline]
     pub(super) fn record_assertion(&mut self, to: NodeId, message: &E::Message) {
-        let Some(history) = &mut self.rollback.history else { return };
+        let Some(history) = &mut self.rollback.history else {
+            return;
+        };
         if let Some(state) = message.asserts() {
             history.extend(state);
         }
@@ -151,11 +170,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     pub(super) fn history_received(&mut self, from: NodeId, store: StoreId, body: Attachment) {
         let Some([recovered, first, last]) = decode_states(body.into_bytes()) else {
-            return self.cx.warn(format!("node {from} sent an invalid history of its disk"));
+            return self
+                .cx
+                .warn(format!("node {from} sent an invalid history of its disk"));
         };
-        let suspected_until = self.cx.now + self.cx.config.election_timeout_max * SUSPICION_TIMEOUTS;
+        let suspected_until =
+            self.cx.now + self.cx.config.election_timeout_max * SUSPICION_TIMEOUTS;
         let peer = self.peer_with_store(from, store);
-        if (History { recovered, first, last }).explains(peer.seen) {
+        if (History {
+            recovered,
+            first,
+            last,
+        })
+        .explains(peer.seen)
+        {
             (peer.seen, peer.suspected_until) = (peer.seen.max(last), Time::ZERO);
         } else {
             peer.suspected_until = suspected_until;
@@ -169,9 +197,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(super) fn seen_state_received(&mut self, peer: NodeId, store: StoreId, body: Attachment) {
         // The peer may have seen an earlier disk of this node.
         let is_own = store == self.cx.identity.store && self.stopped.is_none();
-        let Some(history) = self.rollback.history.filter(|_| is_own) else { return };
+        let Some(history) = self.rollback.history.filter(|_| is_own) else {
+            return;
+        };
         let Some([seen]) = decode_states(body.into_bytes()) else {
-            return self.cx.warn(format!("node {peer} sent an invalid state of this node's disk"));
+            return self.cx.warn(format!(
+                "node {peer} sent an invalid state of this node's disk"
+            ));
         };
         if history.explains(seen) {
             return self.send_history(peer);
@@ -184,7 +216,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.effects.write(self.cx.origin.rollback_write());
         self.log.take_writes(&mut self.effects, &mut self.cx.origin);
         self.out.write = Some(self.log.writes.last_write(self.out.write.take()));
-        self.stop(rollback_cause(self.cx.identity.node, history.recovered, peer, seen));
+        self.stop(rollback_cause(
+            self.cx.identity.node,
+            history.recovered,
+            peer,
+            seen,
+        ));
     }
 
     /// Returns whether the node has stopped because its disk was rolled back.
@@ -206,15 +243,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(crate) fn report_rollbacks(&self, findings: &mut Findings) {
         let remaining_max = self.cx.config.election_timeout_max * (SUSPICION_TIMEOUTS - 1);
         let is_unexplained = |peer: &Peer| {
-            peer.suspected_until != Time::ZERO && peer.suspected_until <= self.cx.now + remaining_max
+            peer.suspected_until != Time::ZERO
+                && peer.suspected_until <= self.cx.now + remaining_max
         };
         for (node, peer) in &self.rollback.peers {
             if is_unexplained(peer) && self.engine.membership().store(*node) == Some(peer.store) {
                 let cause = format!(
                     "the disk of node {node} was rolled back: this node has seen a later state of that disk"
                 );
-                let condition = Condition::warning(ProblemKind::StoreRefused, cause, rollback_remedy(*node));
-                findings.conditions.push(condition.subject(node.0.to_string()));
+                let condition =
+                    Condition::warning(ProblemKind::StoreRefused, cause, rollback_remedy(*node));
+                findings
+                    .conditions
+                    .push(condition.subject(node.0.to_string()));
             }
         }
     }
@@ -222,16 +263,25 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Sends this node's history to `to`, after extending it to the durable commit index.
     #[cold]
     fn send_history(&mut self, to: NodeId) {
-        let Some(history) = &mut self.rollback.history else { return };
+        let Some(history) = &mut self.rollback.history else {
+            return;
+        };
         // Entries that are committed and durable are never truncated.
         let commit = self.log.durable_commit();
-        history.extend(DurableState::new(history.recovered.max(history.last).generation, commit));
+        history.extend(DurableState::new(
+            history.recovered.max(history.last).generation,
+            commit,
+        ));
         let states = [history.recovered, history.first, history.last];
         send_states(to, self.cx.identity.store, &states, &mut self.cx);
         // A host has too many groups to add a message for each heartbeat.
         let timing = self.cx.config.timing();
-        let report_at =
-            self.cx.now + if self.cx.is_hosted { timing.election_timeout_min } else { timing.heartbeat };
+        let report_at = self.cx.now
+            + if self.cx.is_hosted {
+                timing.election_timeout_min
+            } else {
+                timing.heartbeat
+            };
         let peer = self.rollback_peer(to);
         (peer.has_history, peer.reported_commit, peer.report_at) = (true, commit, report_at);
     }
@@ -241,7 +291,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn peer_with_store(&mut self, node: NodeId, store: StoreId) -> &mut Peer {
         let peer = self.rollback_peer(node);
         if peer.store != store {
-            (peer.store, peer.seen, peer.suspected_until) = (store, DurableState::default(), Time::ZERO);
+            (peer.store, peer.seen, peer.suspected_until) =
+                (store, DurableState::default(), Time::ZERO);
         }
         peer
     }
@@ -264,7 +315,12 @@ fn send_states(to: NodeId, store: StoreId, states: &[DurableState], cx: &mut Con
     for state in states {
         state.put(&mut body);
     }
-    cx.send_with(to, &NodeMessage::DurableStates { of: store }, body.freeze().into(), None);
+    cx.send_with(
+        to,
+        &NodeMessage::DurableStates { of: store },
+        body.freeze().into(),
+        None,
+    );
 }
 
 /// Decodes `N` states. Ignores the bytes that a later release may append.
@@ -277,7 +333,12 @@ fn decode_states<const N: usize>(mut body: Bytes) -> Option<[DurableState; N]> {
 }
 
 /// Returns the stop cause for a node whose disk was rolled back.
-fn rollback_cause(node: NodeId, recovered: DurableState, peer: NodeId, seen: DurableState) -> String {
+fn rollback_cause(
+    node: NodeId,
+    recovered: DurableState,
+    peer: NodeId,
+    seen: DurableState,
+) -> String {
     let describe = |DurableState { generation, index }| match index {
         Index::ZERO | Index(u64::MAX) => format!("term or ballot {}", generation.round),
         index => format!("entry {index} in term or ballot {}", generation.round),
@@ -296,7 +357,10 @@ pub(super) fn rollback_error(node: NodeId) -> StartError {
     let finding = format!(
         "the disk of node {node} was rolled back, or is an outdated copy, as an earlier run has found"
     );
-    StartError::Log { node, problem: format!("{finding}; {}", rollback_remedy(node)) }
+    StartError::Log {
+        node,
+        problem: format!("{finding}; {}", rollback_remedy(node)),
+    }
 }
 
 fn rollback_remedy(node: NodeId) -> String {

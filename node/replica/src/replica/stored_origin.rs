@@ -25,13 +25,20 @@ pub struct StoredOrigin {
 impl StoredOrigin {
     /// Removes the origin from the hard state of a recovered log, and returns it.
     pub fn recover(summary: &mut LogSummary, node: NodeId) -> Result<Self, StartError> {
-        let cut_short =
-            |_| StartError::Log { node, problem: "the cluster ID in its hard state is cut short".to_owned() };
+        let cut_short = |_| StartError::Log {
+            node,
+            problem: "the cluster ID in its hard state is cut short".to_owned(),
+        };
         Ok(match take_origin(summary).map_err(cut_short)? {
-            Some(origin) => {
-                Self { shared: SharedOrigin::new(origin.into()), is_written: true, engine_state: None }
-            }
-            None => Self { engine_state: summary.hard_state.clone().map(Box::new), ..Self::default() },
+            Some(origin) => Self {
+                shared: SharedOrigin::new(origin.into()),
+                is_written: true,
+                engine_state: None,
+            },
+            None => Self {
+                engine_state: summary.hard_state.clone().map(Box::new),
+                ..Self::default()
+            },
         })
     }
 
@@ -55,7 +62,9 @@ impl StoredOrigin {
     /// Adds the origin to each hard state of the engine in `batch`.
     pub(crate) fn add_to(&mut self, batch: Batch) -> Batch {
         let add = |op| match (op, self.shared.get().filter(|_| self.is_written)) {
-            (Op::HardState(state), _) if !hard_state::is_from_engine(&state) => Op::HardState(state),
+            (Op::HardState(state), _) if !hard_state::is_from_engine(&state) => {
+                Op::HardState(state)
+            }
             (Op::HardState(state), Some(origin)) => {
                 Op::HardState(hard_state::with_origin(origin, Some(state)))
             }
@@ -71,12 +80,17 @@ impl StoredOrigin {
 
 /// Returns whether `summary` records that its disk was rolled back.
 pub(crate) fn is_rolled_back(summary: &LogSummary) -> bool {
-    summary.hard_state.as_deref().is_some_and(hard_state::is_rolled_back)
+    summary
+        .hard_state
+        .as_deref()
+        .is_some_and(hard_state::is_rolled_back)
 }
 
 /// Splits the origin off the hard state in `summary`, and leaves the engine's hard state there.
 fn take_origin(summary: &mut LogSummary) -> Result<Option<Origin>, MessageError> {
-    let Some(state) = summary.hard_state.take() else { return Ok(None) };
+    let Some(state) = summary.hard_state.take() else {
+        return Ok(None);
+    };
     let HardState { origin, engine } = HardState::decode(state)?;
     summary.hard_state = engine;
     Ok(origin)
@@ -97,22 +111,39 @@ mod tests {
     use super::*;
     use crate::origin::initial_state::InitialState;
 
-    const ORIGIN: Origin = Origin { id: ClusterId([7; 16]), initial: Some(InitialState::BLANK) };
+    const ORIGIN: Origin = Origin {
+        id: ClusterId([7; 16]),
+        initial: Some(InitialState::BLANK),
+    };
 
     fn write(stored: &mut StoredOrigin, summary: &mut LogSummary, op: Op) {
-        stored.add_to([op].into_iter().collect()).ops().iter().for_each(|op| summary.replay(op));
+        stored
+            .add_to([op].into_iter().collect())
+            .ops()
+            .iter()
+            .for_each(|op| summary.replay(op));
     }
 
     fn recovered(summary: &LogSummary) -> (Option<Origin>, Option<Bytes>) {
         let mut summary = summary.clone();
-        (StoredOrigin::recover(&mut summary, NodeId(1)).unwrap().get().copied(), summary.hard_state)
+        (
+            StoredOrigin::recover(&mut summary, NodeId(1))
+                .unwrap()
+                .get()
+                .copied(),
+            summary.hard_state,
+        )
     }
 
     #[test]
     fn origin_written_between_two_votes_keeps_each_vote() {
         let (mut stored, mut summary) = (StoredOrigin::default(), LogSummary::default());
         write(&mut stored, &mut summary, Op::HardState("first".into()));
-        assert_eq!(summary.hard_state, Some("first".into()), "version 0.1.1 reads a log without an origin");
+        assert_eq!(
+            summary.hard_state,
+            Some("first".into()),
+            "version 0.1.1 reads a log without an origin"
+        );
         stored.shared.set(ORIGIN).unwrap();
         let op = stored.next_write().unwrap();
         write(&mut stored, &mut summary, op);
@@ -144,7 +175,10 @@ mod tests {
         for len in 8..complete.len() {
             let mut summary = LogSummary::default();
             summary.replay(&Op::HardState(complete.slice(..len)));
-            assert!(StoredOrigin::recover(&mut summary, NodeId(1)).is_err(), "{len}");
+            assert!(
+                StoredOrigin::recover(&mut summary, NodeId(1)).is_err(),
+                "{len}"
+            );
         }
     }
 }

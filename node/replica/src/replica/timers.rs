@@ -11,28 +11,60 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns the engine's next deadline: an election timeout, a heartbeat or a retry.
     #[inline]
     pub(crate) fn tick_at(&self) -> Time {
-        let Self { cx, engine, members, .. } = self;
+        let Self {
+            cx,
+            engine,
+            members,
+            ..
+        } = self;
         let may_tick = members.is_steady() || members.may_tick(engine.membership(), cx);
-        if may_tick && cx.activity != Activity::Quiescent { engine.deadline() } else { Time::MAX }
+        if may_tick && cx.activity != Activity::Quiescent {
+            engine.deadline()
+        } else {
+            Time::MAX
+        }
     }
 
     /// Returns the time at which the driver must call [`advance`](Self::advance) again, if no input arrives earlier.
     pub fn deadline(&self) -> Time {
-        let Self { cx, log, requests, transfers, members, .. } = self;
+        let Self {
+            cx,
+            log,
+            requests,
+            transfers,
+            members,
+            ..
+        } = self;
         let timers = [
             self.tick_at(),
             // A proposal reaches its deadline.
             requests.proposals.next_expiry(),
             // The backoff after a rejected proposal ends.
-            if requests.proposals.is_idle() { Time::MAX } else { requests.forwarding.backoff.ends_at() },
+            if requests.proposals.is_idle() {
+                Time::MAX
+            } else {
+                requests.forwarding.backoff.ends_at()
+            },
             // A read reaches its deadline, or its round is retried.
-            if requests.reads.has_no_work() { Time::MAX } else { requests.reads.next_deadline() },
+            if requests.reads.has_no_work() {
+                Time::MAX
+            } else {
+                requests.reads.next_deadline()
+            },
             // A leader whose disk is full tries to transfer leadership again.
             log.disk_space.next_transfer(cx),
             // The timer of the state machine is due, or the labels are proposed again.
             self.scheduled_at(),
-            if transfers.is_empty() { Time::MAX } else { self.deadline_of_transfers() },
-            if members.is_steady() { Time::MAX } else { self.deadline_of_members() },
+            if transfers.is_empty() {
+                Time::MAX
+            } else {
+                self.deadline_of_transfers()
+            },
+            if members.is_steady() {
+                Time::MAX
+            } else {
+                self.deadline_of_members()
+            },
         ];
         timers.into_iter().fold(Time::MAX, Time::min)
     }
@@ -48,10 +80,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     fn deadline_of_members(&self) -> Time {
         let Self { cx, members, .. } = self;
-        let if_awake = |deadline| if cx.activity == Activity::Awake { deadline } else { Time::MAX };
+        let if_awake = |deadline| {
+            if cx.activity == Activity::Awake {
+                deadline
+            } else {
+                Time::MAX
+            }
+        };
         let timers = [
             // The initial members are queried again, or a warning about the missing members is due.
-            members.bootstrap.as_ref().map_or(Time::MAX, |bootstrap| bootstrap.deadline()),
+            members
+                .bootstrap
+                .as_ref()
+                .map_or(Time::MAX, |bootstrap| bootstrap.deadline()),
             // An admin request reaches its deadline, or is sent again.
             members.admin.next_deadline(),
             // Addresses are requested or recorded, or the transport forgets a removed member.

@@ -2,7 +2,8 @@
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, StoreId, Time, TransportEvent,
+    Engine, Entry, Event, Frame, Generation, LogTime, NodeId, ProposalId, StoreId, Time,
+    TransportEvent,
 };
 
 use crate::message::attachment::Attachment;
@@ -18,7 +19,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles an event from the transport.
     pub fn arrival(&mut self, now: Time, wall: LogTime, arrival: TransportEvent) {
         (self.cx.now, self.cx.wall) = (now, wall);
-        if let TransportEvent::Frame { from: peer, .. } | TransportEvent::Connected(peer) = &arrival {
+        if let TransportEvent::Frame { from: peer, .. } | TransportEvent::Connected(peer) = &arrival
+        {
             self.requests.forwarding.set_reachable(*peer);
         }
         if let TransportEvent::Connected(peer) = &arrival {
@@ -32,7 +34,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             TransportEvent::Connected(peer) => {
                 self.members.versions.peer_connected(now);
                 self.members.before_log.send_checksum(peer, &mut self.cx);
-                if self.members.lacks_handshake(peer, self.engine.membership(), &self.cx) {
+                if self
+                    .members
+                    .lacks_handshake(peer, self.engine.membership(), &self.cx)
+                {
                     self.members.query_store(peer, &mut self.cx);
                 }
                 self.transfers.sending.set_reachable(now, peer, true);
@@ -68,11 +73,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub(super) fn handle_frame(&mut self, from: NodeId, frame: Frame) {
         let (store, message, attachment) = match PeerMessage::from_frame(frame) {
             Ok(opened) => opened,
-            Err(error) => return self.cx.warn(format!("node {from} sent an invalid frame: {error}")),
+            Err(error) => {
+                return self
+                    .cx
+                    .warn(format!("node {from} sent an invalid frame: {error}"));
+            }
         };
         match message {
             PeerMessage::Engine(message)
-                if self.members.is_steady() && self.engine.membership().store(from) == Some(store) =>
+                if self.members.is_steady()
+                    && self.engine.membership().store(from) == Some(store) =>
             {
                 self.handle_engine_message(from, store, message, attachment); // the common case
             }
@@ -95,13 +105,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 match Hello::decode(attachment) {
                     Ok(hello) => self.handle_handshake_message(from, store, &message, hello),
                     Err(_) => {
-                        self.cx.warn(format!("node {from} sent an invalid frame: its hello is cut short"));
+                        self.cx.warn(format!(
+                            "node {from} sent an invalid frame: its hello is cut short"
+                        ));
                     }
                 }
             }
             PeerMessage::StateChecksum(checksum) => match &mut self.members.bootstrap {
                 Some(bootstrap) => drop(bootstrap.checksums.insert(from, checksum)),
-                None => self.members.before_log.checksum_received(from, checksum, cx),
+                None => self
+                    .members
+                    .before_log
+                    .checksum_received(from, checksum, cx),
             },
             PeerMessage::DurableStates { of } if of != store => {
                 self.seen_state_received(from, of, attachment);
@@ -131,7 +146,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 // Versions before 0.1.2 may not respond to a handshake, but must learn that their store is rejected.
                 let is_checked = cx.origin.get().is_none() || effective.store(from).is_none();
                 // A new node needs the addresses of the members before it can be added.
-                if is_checked && self.members.admits(from, store, effective, cx) && message.is_discovery() {
+                if is_checked
+                    && self.members.admits(from, store, effective, cx)
+                    && message.is_discovery()
+                {
                     self.handle_member_message(from, store, message, attachment);
                 }
             }
@@ -151,7 +169,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         if matches!(message, PeerMessage::StoreQuery) {
             let reached = self.apply.queue.next().prev();
-            self.members.store_queried(from, store, self.engine.membership(), reached, &mut self.cx);
+            self.members.store_queried(
+                from,
+                store,
+                self.engine.membership(),
+                reached,
+                &mut self.cx,
+            );
         }
         let is_empty = self.engine.membership().members().next().is_none();
         let is_undecided = self.hello_received(from, store, hello, None) == Relation::Undecided;
@@ -188,41 +212,84 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let own_incarnation = self.cx.identity.incarnation;
         let (effective, cx) = (self.engine.membership(), &mut self.cx);
         match message {
-            PeerMessage::Engine(message) => self.handle_engine_message(from, store, message, attachment),
-            PeerMessage::Forward { generation } => self.handle_forward(generation, from, attachment),
-            PeerMessage::ForwardRefused { incarnation, sequence, reason } => {
+            PeerMessage::Engine(message) => {
+                self.handle_engine_message(from, store, message, attachment)
+            }
+            PeerMessage::Forward { generation } => {
+                self.handle_forward(generation, from, attachment)
+            }
+            PeerMessage::ForwardRefused {
+                incarnation,
+                sequence,
+                reason,
+            } => {
                 if incarnation == own_incarnation {
                     self.requests.forward_refused(sequence, reason, cx);
                 }
             }
-            PeerMessage::Read { incarnation, id, lease } => {
+            PeerMessage::Read {
+                incarnation,
+                id,
+                lease,
+            } => {
                 let id = self.requests.reads.begin_remote(from, incarnation, id);
                 self.step(read_event(id, lease));
             }
             PeerMessage::Clocks(message) => self.clocks_received(from, message),
-            PeerMessage::ReadResponse { incarnation, id, index } => {
+            PeerMessage::ReadResponse {
+                incarnation,
+                id,
+                index,
+            } => {
                 // A response to an earlier incarnation of this node must not complete a read of this incarnation.
                 let mut is_for_this_one = incarnation == own_incarnation;
                 is_for_this_one |= mutated("node/response-to-earlier-incarnation");
                 if is_for_this_one {
-                    self.requests.reads.response_received(self.cx.now, id, index);
+                    self.requests
+                        .reads
+                        .response_received(self.cx.now, id, index);
                 }
             }
-            PeerMessage::AdminRequest { generation, incarnation, sequence, request } => {
-                let proposal = ProposalId { node: from, incarnation, sequence };
+            PeerMessage::AdminRequest {
+                generation,
+                incarnation,
+                sequence,
+                request,
+            } => {
+                let proposal = ProposalId {
+                    node: from,
+                    incarnation,
+                    sequence,
+                };
                 self.handle_forwarded_admin_request(generation, proposal, &request);
             }
-            PeerMessage::AdminRequestEnded { incarnation, sequence, outcome } => {
+            PeerMessage::AdminRequestEnded {
+                incarnation,
+                sequence,
+                outcome,
+            } => {
                 if incarnation == own_incarnation {
                     self.members.admin_request_ended(sequence, outcome, cx);
                 }
             }
-            PeerMessage::Chunk { mark, total, offset } => {
-                let chunk = Chunk { mark, total, offset, bytes: attachment.into_bytes() };
-                self.transfers.receive(from, store, chunk, self.log.commit, cx);
+            PeerMessage::Chunk {
+                mark,
+                total,
+                offset,
+            } => {
+                let chunk = Chunk {
+                    mark,
+                    total,
+                    offset,
+                    bytes: attachment.into_bytes(),
+                };
+                self.transfers
+                    .receive(from, store, chunk, self.log.commit, cx);
             }
             PeerMessage::ChunkAck { index, offset } => self.chunk_acknowledged(from, index, offset),
-            PeerMessage::SnapshotDelegated { to, least } => self.snapshot_delegated(from, to, least),
+            PeerMessage::SnapshotDelegated { to, least } => {
+                self.snapshot_delegated(from, to, least)
+            }
             PeerMessage::SnapshotProgress { to, progress } => {
                 if let Some(upto) = self.transfers.handle_progress(from, to, progress, cx) {
                     self.snapshot_sent(to, Some(upto));
@@ -232,15 +299,29 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             PeerMessage::Applied(index) => self.learner_applied(from, index),
             PeerMessage::MembersWanted => self.members.peers.send_addresses(from, effective, cx),
             PeerMessage::Members(members) => {
-                self.members.peers.addresses_received(from, &members, effective, cx);
+                self.members
+                    .peers
+                    .addresses_received(from, &members, effective, cx);
             }
             PeerMessage::PayloadSchema(schema) => {
-                self.members.versions.schemas.record_schema(self.cx.now, from, schema);
+                self.members
+                    .versions
+                    .schemas
+                    .record_schema(self.cx.now, from, schema);
             }
             PeerMessage::Placement(message) => self.placement_received(from, message),
-            PeerMessage::Version { version, asks, schema, supports_placement, supports_health } => {
-                self.placement.iter_mut().for_each(|it| it.version_received(from, supports_placement));
-                self.members.version_received(from, version, schema, asks, cx);
+            PeerMessage::Version {
+                version,
+                asks,
+                schema,
+                supports_placement,
+                supports_health,
+            } => {
+                self.placement
+                    .iter_mut()
+                    .for_each(|it| it.version_received(from, supports_placement));
+                self.members
+                    .version_received(from, version, schema, asks, cx);
                 self.set_supports_health(from, supports_health);
             }
             PeerMessage::HealthQuery { survey } => self.health_query_received(from, survey),
@@ -267,10 +348,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         if attachment.len() == 0 {
-            self.step(Event::Message { from, message, entries: &mut [] });
+            self.step(Event::Message {
+                from,
+                message,
+                entries: &mut [],
+            });
         } else if let Some(mut entries) = self.decode(from, attachment) {
             if self.log.disk_space.can_accept(&entries) {
-                self.step(Event::Message { from, message, entries: &mut entries });
+                self.step(Event::Message {
+                    from,
+                    message,
+                    entries: &mut entries,
+                });
             }
             self.buffers.entries = entries;
         }
@@ -296,7 +385,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         for Entry { proposal, .. } in self.decode(from, attachment).unwrap_or_default() {
-            if proposal.node == from && self.requests.forwarding.is_new(proposal, self.engine.membership()) {
+            if proposal.node == from
+                && self
+                    .requests
+                    .forwarding
+                    .is_new(proposal, self.engine.membership())
+            {
                 refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
             }
         }
@@ -307,7 +401,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let mut entries = std::mem::take(&mut self.buffers.entries);
         entries.clear();
         if let Err(error) = attachment.entries(&mut entries) {
-            self.cx.warn(format!("node {from} sent a damaged entry: {error}"));
+            self.cx
+                .warn(format!("node {from} sent a damaged entry: {error}"));
             return None;
         }
         Some(entries)

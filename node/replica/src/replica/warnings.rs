@@ -68,7 +68,11 @@ impl Warnings {
 
     /// Removes the warning about a failed snapshot.
     pub(crate) fn clear_snapshot_failure(&mut self) {
-        while let Some(position) = self.occurrences.iter().position(|it| it.is_snapshot_failure) {
+        while let Some(position) = self
+            .occurrences
+            .iter()
+            .position(|it| it.is_snapshot_failure)
+        {
             self.remove(position);
             self.count += 1;
         }
@@ -89,12 +93,16 @@ impl Warnings {
     fn keep(&mut self, warning: &str) -> Option<u64> {
         self.count += 1;
         let before = self.texts.iter().position(|text| text == warning);
-        if let Some(old) = before.or_else(|| (self.texts.len() == WARNINGS_MAX).then(|| self.most_frequent()))
+        if let Some(old) =
+            before.or_else(|| (self.texts.len() == WARNINGS_MAX).then(|| self.most_frequent()))
         {
             self.remove(old);
         }
         self.texts.push(warning.to_owned());
-        self.occurrences.push(Occurrence { at: self.now, is_snapshot_failure: false });
+        self.occurrences.push(Occurrence {
+            at: self.now,
+            is_snapshot_failure: false,
+        });
         let now = self.now;
         self.lines.retain(|(at, _)| now < *at + LOG_WINDOW);
         let is_new = self.lines.iter().all(|(_, line)| line != warning);
@@ -109,7 +117,10 @@ impl Warnings {
     /// Returns the number of log lines of the same kind within the window.
     fn similar(&self, warning: &str) -> usize {
         let kind = kind_of(warning);
-        self.lines.iter().filter(|(_, line)| kind_of(line) == kind).count()
+        self.lines
+            .iter()
+            .filter(|(_, line)| kind_of(line) == kind)
+            .count()
     }
 
     /// Returns the position of the oldest warning of the most frequent kind.
@@ -117,8 +128,12 @@ impl Warnings {
         let kinds: Vec<String> = self.texts.iter().map(|text| kind_of(text)).collect();
         let similar = |at: usize| kinds.iter().filter(|kind| **kind == kinds[at]).count();
         // `max_by_key` returns the last maximum, so iterate from the newest to the oldest.
-        let displaceable = (0..kinds.len()).rev().filter(|at| !self.occurrences[*at].is_snapshot_failure);
-        displaceable.max_by_key(|at| similar(*at)).unwrap_or_default()
+        let displaceable = (0..kinds.len())
+            .rev()
+            .filter(|at| !self.occurrences[*at].is_snapshot_failure);
+        displaceable
+            .max_by_key(|at| similar(*at))
+            .unwrap_or_default()
     }
 }
 
@@ -145,9 +160,18 @@ mod tests {
         let mut warnings = Warnings::default();
         assert_eq!(warnings.keep("the log was cut at byte 7"), Some(0));
         for again in 0..100 {
-            assert_eq!(warnings.keep("node 3 takes no frame as large").is_some(), again == 0);
+            assert_eq!(
+                warnings.keep("node 3 takes no frame as large").is_some(),
+                again == 0
+            );
         }
-        assert_eq!(warnings.texts(), ["the log was cut at byte 7", "node 3 takes no frame as large"]);
+        assert_eq!(
+            warnings.texts(),
+            [
+                "the log was cut at byte 7",
+                "node 3 takes no frame as large"
+            ]
+        );
         warnings.now = Time::ZERO + LOG_WINDOW;
         assert_eq!(warnings.keep("node 3 takes no frame as large"), Some(99));
         assert_eq!(warnings.count, 102);
@@ -160,23 +184,36 @@ mod tests {
         (0..100).for_each(|node| _ = warnings.keep(&format!("node {node} was refused")));
         assert!(warnings.texts()[0].ends_with("no space"));
         warnings.clear_snapshot_failure();
-        assert!(warnings.texts().iter().all(|text| text.ends_with("was refused")));
+        assert!(
+            warnings
+                .texts()
+                .iter()
+                .all(|text| text.ends_with("was refused"))
+        );
     }
 
     #[test]
     fn warnings_about_hexadecimal_node_ids_differ_in_kind() {
-        assert_ne!(kind_of("node a1 was refused"), kind_of("node a2 was refused"));
+        assert_ne!(
+            kind_of("node a1 was refused"),
+            kind_of("node a2 was refused")
+        );
     }
 
     #[test]
     fn frequent_warnings_evict_only_their_own_kind() {
         let mut warnings = Warnings::default();
         warnings.keep("the log was cut at byte 7");
-        let logged = (0..1000).filter(|at| warnings.keep(&format!("a damaged entry {at}")).is_some()).count();
+        let logged = (0..1000)
+            .filter(|at| warnings.keep(&format!("a damaged entry {at}")).is_some())
+            .count();
         assert_eq!(logged, SIMILAR_LINES_MAX);
         warnings.keep("node 2 was refused");
         assert_eq!(warnings.texts().len(), WARNINGS_MAX);
         assert_eq!(warnings.texts()[0], "the log was cut at byte 7");
-        assert_eq!(warnings.texts()[WARNINGS_MAX - 2..], ["a damaged entry 999", "node 2 was refused"]);
+        assert_eq!(
+            warnings.texts()[WARNINGS_MAX - 2..],
+            ["a damaged entry 999", "node 2 was refused"]
+        );
     }
 }

@@ -14,17 +14,25 @@ fn packed(files: &BTreeMap<String, Vec<u8>>) -> Vec<u8> {
     for (path, content) in files {
         fs::write(source.path().join(path), content).unwrap();
     }
-    let (archive, mut bytes) = (Archive::of(source.path(), b"prefix".to_vec()).unwrap(), Vec::new());
+    let (archive, mut bytes) = (
+        Archive::of(source.path(), b"prefix".to_vec()).unwrap(),
+        Vec::new(),
+    );
     while (bytes.len() as u64) < archive.len() {
         bytes.extend(archive.read_at(bytes.len() as u64, 37).unwrap());
     }
     assert!(archive.read_at(archive.len() + 1, 37).unwrap().is_empty());
-    bytes.strip_prefix(&[b"prefix", &ARCHIVE_MAGIC[..]].concat()[..]).unwrap().to_vec()
+    bytes
+        .strip_prefix(&[b"prefix", &ARCHIVE_MAGIC[..]].concat()[..])
+        .unwrap()
+        .to_vec()
 }
 
 fn unpack(root: &Path, bytes: &[u8], chunk_bytes: usize) -> io::Result<OwnedDirectory> {
     let mut unpacker = Unpacker::new(root)?;
-    bytes.chunks(chunk_bytes).try_for_each(|chunk| unpacker.write_all(chunk))?;
+    bytes
+        .chunks(chunk_bytes)
+        .try_for_each(|chunk| unpacker.write_all(chunk))?;
     unpacker.finish()
 }
 
@@ -69,9 +77,18 @@ fn archive_with_path_outside_directory_fails() {
     let root = tempfile::tempdir().unwrap();
     let absolute = root.path().join("absolute").display().to_string();
     for path in ["../outside", "a/../../outside", &absolute, ""] {
-        let item = [&(path.len() as u16).to_le_bytes()[..], path.as_bytes(), &[0; 12]].concat();
-        let error =
-            unpack(root.path(), &[&(item.len() as u32).to_le_bytes()[..], &item].concat(), 50).unwrap_err();
+        let item = [
+            &(path.len() as u16).to_le_bytes()[..],
+            path.as_bytes(),
+            &[0; 12],
+        ]
+        .concat();
+        let error = unpack(
+            root.path(),
+            &[&(item.len() as u32).to_le_bytes()[..], &item].concat(),
+            50,
+        )
+        .unwrap_err();
         assert!(error.to_string().contains("malformed"), "{path}: {error}");
     }
     assert!(names_in(root.path()).unwrap().is_empty());

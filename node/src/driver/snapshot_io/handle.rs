@@ -25,7 +25,12 @@ pub(crate) struct SnapshotIoHandle {
 
 impl SnapshotIoHandle {
     pub(crate) const fn new(requests: UnboundedSender<ChunkRequest>, task: JoinHandle<()>) -> Self {
-        Self { requests, task, sending: BTreeSet::new(), receiving: BTreeMap::new() }
+        Self {
+            requests,
+            task,
+            sending: BTreeSet::new(),
+            receiving: BTreeMap::new(),
+        }
     }
 
     /// Ends the task, and waits until it has closed all snapshots.
@@ -38,7 +43,8 @@ impl SnapshotIoHandle {
         match &request {
             ChunkRequest::Read(read) => drop(self.sending.insert(read.to)),
             ChunkRequest::Write(write) => {
-                self.receiving.insert(write.from, (now, write.chunk.mark.index));
+                self.receiving
+                    .insert(write.from, (now, write.chunk.mark.index));
             }
             ChunkRequest::CloseOutgoing(_) | ChunkRequest::CloseIncoming(_) => {}
         }
@@ -51,7 +57,12 @@ impl SnapshotIoHandle {
         if self.sending.is_empty() && self.receiving.is_empty() {
             return;
         }
-        let Self { requests, sending, receiving, .. } = self;
+        let Self {
+            requests,
+            sending,
+            receiving,
+            ..
+        } = self;
         sending.retain(|to| {
             let is_active = is_sending(*to);
             if !is_active {
@@ -80,33 +91,68 @@ mod tests {
     #[test]
     fn snapshot_after_transfer_ends_is_closed_once() {
         let (sender, mut receiver) = unbounded();
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
         let mut handle = SnapshotIoHandle::new(sender, runtime.spawn(async {}));
         for to in [2, 3].map(NodeId) {
-            handle.send(Time(0), ChunkRequest::Read(ChunkRead { to, index: Some(Index(9)), offset: 0 }));
+            handle.send(
+                Time(0),
+                ChunkRequest::Read(ChunkRead {
+                    to,
+                    index: Some(Index(9)),
+                    offset: 0,
+                }),
+            );
             receiver.try_recv().expect("the read request was sent");
         }
         handle.close(Time(1), Index::ZERO, |_| true);
         assert!(receiver.try_recv().is_err());
         handle.close(Time(2), Index::ZERO, |to| to != NodeId(3));
-        assert!(matches!(receiver.try_recv(), Ok(ChunkRequest::CloseOutgoing(NodeId(3)))));
+        assert!(matches!(
+            receiver.try_recv(),
+            Ok(ChunkRequest::CloseOutgoing(NodeId(3)))
+        ));
         handle.close(Time(3), Index::ZERO, |to| to != NodeId(3));
-        assert!(receiver.try_recv().is_err(), "a snapshot is closed only once");
+        assert!(
+            receiver.try_recv().is_err(),
+            "a snapshot is closed only once"
+        );
     }
 
     #[test]
     fn incoming_snapshot_of_applied_entries_is_closed() {
         let (sender, mut receiver) = unbounded();
-        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .build()
+            .unwrap();
         let mut handle = SnapshotIoHandle::new(sender, runtime.spawn(async {}));
-        let mark =
-            SnapshotMark { index: Index(9), generation: Generation::ZERO, membership: Membership::default() };
-        let chunk = Chunk { mark, total: 2, offset: 0, bytes: vec![0].into() };
-        handle.send(Time(0), ChunkRequest::Write(ChunkWrite { from: NodeId(2), store: StoreId(2), chunk }));
+        let mark = SnapshotMark {
+            index: Index(9),
+            generation: Generation::ZERO,
+            membership: Membership::default(),
+        };
+        let chunk = Chunk {
+            mark,
+            total: 2,
+            offset: 0,
+            bytes: vec![0].into(),
+        };
+        handle.send(
+            Time(0),
+            ChunkRequest::Write(ChunkWrite {
+                from: NodeId(2),
+                store: StoreId(2),
+                chunk,
+            }),
+        );
         receiver.try_recv().expect("the write request was sent");
         handle.close(Time(1), Index(8), |_| false);
         assert!(receiver.try_recv().is_err());
         handle.close(Time(1), Index(9), |_| false);
-        assert!(matches!(receiver.try_recv(), Ok(ChunkRequest::CloseIncoming(NodeId(2)))));
+        assert!(matches!(
+            receiver.try_recv(),
+            Ok(ChunkRequest::CloseIncoming(NodeId(2)))
+        ));
     }
 }

@@ -21,14 +21,19 @@ pub(super) struct LeaderPosition {
 impl LeaderPosition {
     /// Returns whether the local engine follows this leader.
     fn is_followed(self, engine_status: &EngineStatus) -> bool {
-        engine_status.generation == self.generation && engine_status.leader == Some(self.generation.node)
+        engine_status.generation == self.generation
+            && engine_status.leader == Some(self.generation.node)
     }
 }
 
 impl HostedGroup {
     /// Looks up the quiescence record of the newest leader, and passes its heartbeat to a replica that is behind.
     #[cold]
-    pub(super) fn find_record<E: Engine, P, R>(&mut self, replica: &mut Replica<E, P, R>, now: Time) {
+    pub(super) fn find_record<E: Engine, P, R>(
+        &mut self,
+        replica: &mut Replica<E, P, R>,
+        now: Time,
+    ) {
         let transport = &self.registration.transport;
         if let Some((leader, confirmed_at)) = transport.mailbox.take_removed_record() {
             replica.record_host_heartbeat(leader, confirmed_at);
@@ -37,17 +42,23 @@ impl HostedGroup {
         let found = newest_record(&mut peers, transport.group).map(|record| {
             let heartbeat = std::mem::take(&mut record.heartbeat);
             (
-                LeaderPosition { generation: record.generation, commit: record.commit },
+                LeaderPosition {
+                    generation: record.generation,
+                    commit: record.commit,
+                },
                 record.program,
                 heartbeat,
             )
         });
         drop(peers);
         self.leader_position = found.as_ref().map(|(leader_position, ..)| *leader_position);
-        let Some((leader_position, program, heartbeat)) = found else { return };
+        let Some((leader_position, program, heartbeat)) = found else {
+            return;
+        };
         let engine_status = replica.standing();
         if !heartbeat.is_empty()
-            && (!leader_position.is_followed(&engine_status) || engine_status.commit < leader_position.commit)
+            && (!leader_position.is_followed(&engine_status)
+                || engine_status.commit < leader_position.commit)
         {
             replica.handle_leader_heartbeat(now, leader_position.generation.node, heartbeat);
         }
@@ -60,18 +71,26 @@ impl HostedGroup {
 
     /// Reports the latest host heartbeats of the followers or of the leader to the engine.
     #[cold]
-    pub(super) fn report_host_heartbeats<E: Engine, P, R>(&self, replica: &mut Replica<E, P, R>, now: Time) {
+    pub(super) fn report_host_heartbeats<E: Engine, P, R>(
+        &self,
+        replica: &mut Replica<E, P, R>,
+        now: Time,
+    ) {
         let peers = lock(&self.shared().peers);
         if self.has_published {
             for (node, peer) in &peers.by_node {
-                peer.link.echoed_at.into_iter().for_each(|at| replica.record_host_heartbeat(*node, at));
+                peer.link
+                    .echoed_at
+                    .into_iter()
+                    .for_each(|at| replica.record_host_heartbeat(*node, at));
             }
         }
         if mutated("host/heartbeats-not-counted") {
             return;
         }
-        if let Some(leader_position) =
-            self.leader_position.filter(|leader_position| leader_position.is_followed(&replica.standing()))
+        if let Some(leader_position) = self
+            .leader_position
+            .filter(|leader_position| leader_position.is_followed(&replica.standing()))
             && let Some(link) = peers.link(leader_position.generation.node)
         {
             replica.record_host_heartbeat(leader_position.generation.node, link.confirmed_at);
@@ -88,11 +107,17 @@ impl HostedGroup {
             self.wake_at = Time::MAX;
             return false;
         };
-        let (transport, leader) = (&self.registration.transport, leader_position.generation.node);
+        let (transport, leader) = (
+            &self.registration.transport,
+            leader_position.generation.node,
+        );
         let mut peers = lock(&transport.shared.peers);
-        let state = peers.link(leader).map(|link| link.state).unwrap_or_default();
-        let mut is_matching =
-            leader_position.is_followed(engine_status) && engine_status.commit == leader_position.commit;
+        let state = peers
+            .link(leader)
+            .map(|link| link.state)
+            .unwrap_or_default();
+        let mut is_matching = leader_position.is_followed(engine_status)
+            && engine_status.commit == leader_position.commit;
         is_matching |= mutated("host/quiesces-at-any-index");
         if state == LinkState::TimedOut || state == LinkState::Confirmed && is_matching {
             self.wake_at = Time::MAX;
@@ -113,16 +138,29 @@ impl HostedGroup {
         if self.has_published {
             return true;
         }
-        let (transport, EngineStatus { generation, commit, .. }) =
-            (&self.registration.transport, replica.standing());
+        let (
+            transport,
+            EngineStatus {
+                generation, commit, ..
+            },
+        ) = (&self.registration.transport, replica.standing());
         let others = replica
             .engine()
             .membership()
             .members()
             .filter(|member| *member != transport.shared.settings.node);
-        let heartbeat =
-            |member| Some((member, replica.heartbeat(member).filter(|it| it.len() <= HEARTBEAT_BYTES_MAX)?));
-        let Some(heartbeats) = others.map(heartbeat).collect::<Option<Vec<(NodeId, Bytes)>>>() else {
+        let heartbeat = |member| {
+            Some((
+                member,
+                replica
+                    .heartbeat(member)
+                    .filter(|it| it.len() <= HEARTBEAT_BYTES_MAX)?,
+            ))
+        };
+        let Some(heartbeats) = others
+            .map(heartbeat)
+            .collect::<Option<Vec<(NodeId, Bytes)>>>()
+        else {
             return false;
         };
         let mut peers = lock(&transport.shared.peers);
@@ -134,10 +172,15 @@ impl HostedGroup {
             return false;
         }
         for (member, heartbeat) in heartbeats {
-            let record =
-                QuiescenceRecord { generation, commit, program: replica.program_digest(), heartbeat };
+            let record = QuiescenceRecord {
+                generation,
+                commit,
+                program: replica.program_digest(),
+                heartbeat,
+            };
             let peer = peers.for_sending(member);
-            peer.outbox.signal(&peer.link.publish(transport.group, record));
+            peer.outbox
+                .signal(&peer.link.publish(transport.group, record));
         }
         self.has_published = true;
         true
@@ -155,7 +198,10 @@ impl HostedGroup {
             .by_node
             .iter_mut()
             .filter_map(|(node, peer)| Some((*node, peer.link.withdraw(transport.group)?)));
-        ended.collect::<Vec<_>>().iter().for_each(|(node, signal)| peers.signal(*node, signal));
+        ended
+            .collect::<Vec<_>>()
+            .iter()
+            .for_each(|(node, signal)| peers.signal(*node, signal));
     }
 }
 
@@ -163,7 +209,14 @@ impl HostedGroup {
 fn newest_record(peers: &mut Peers, group: GroupId) -> Option<&mut QuiescenceRecord> {
     let records = peers.by_node.iter_mut().filter_map(|(node, peer)| {
         let is_live = peer.link.state != LinkState::TimedOut;
-        Some((is_live, peer.link.record(group).filter(|record| record.generation.node == *node)?))
+        Some((
+            is_live,
+            peer.link
+                .record(group)
+                .filter(|record| record.generation.node == *node)?,
+        ))
     });
-    records.max_by_key(|(is_live, record)| (record.generation, *is_live)).map(|(_, record)| record)
+    records
+        .max_by_key(|(is_live, record)| (record.generation, *is_live))
+        .map(|(_, record)| record)
 }

@@ -25,7 +25,11 @@ struct Model {
 type Records = BTreeSet<(GroupId, Generation)>;
 
 fn records_of(records: &RecordSet) -> Records {
-    records.groups.iter().map(|(group, record)| (*group, record.generation)).collect()
+    records
+        .groups
+        .iter()
+        .map(|(group, record)| (*group, record.generation))
+        .collect()
 }
 
 fn record(round: u64) -> QuiescenceRecord {
@@ -41,15 +45,22 @@ impl Model {
     /// Returns a model in which group 1 is quiescent.
     fn new() -> Self {
         let links = [Link::new(1 << 20), Link::new(2 << 20)];
-        let mut model =
-            Self { links, signals: Vec::new(), notified: Records::new(), now: Time(1), restarts: 0 };
+        let mut model = Self {
+            links,
+            signals: Vec::new(),
+            notified: Records::new(),
+            now: Time(1),
+            restarts: 0,
+        };
         model.change(|link| Some(link.publish(GroupId(1), record(1))));
         model.settle();
         model
     }
 
     fn change(&mut self, change: impl FnOnce(&mut Link) -> Option<Signal>) {
-        change(&mut self.links[0]).into_iter().for_each(|signal| self.send(0, signal));
+        change(&mut self.links[0])
+            .into_iter()
+            .for_each(|signal| self.send(0, signal));
     }
 
     fn send(&mut self, from: usize, signal: Signal) {
@@ -85,8 +96,11 @@ impl Model {
                 LinkAction::Send(signal) => self.send(at, signal),
                 LinkAction::Check(group) | LinkAction::RecordRemoved(group, _) if at == 1 => {
                     self.notified.retain(|(notified, _)| *notified != group);
-                    self.notified
-                        .extend(self.links[1].record(group).map(|record| (group, record.generation)));
+                    self.notified.extend(
+                        self.links[1]
+                            .record(group)
+                            .map(|record| (group, record.generation)),
+                    );
                 }
                 _ => {}
             }
@@ -169,7 +183,11 @@ impl Model {
 fn search(start: Model, steps: usize) -> usize {
     let (mut seen, mut level) = (HashSet::new(), vec![start]);
     for _ in 0..steps {
-        level = level.iter().flat_map(Model::next).filter(|model| seen.insert(model.clone())).collect();
+        level = level
+            .iter()
+            .flat_map(Model::next)
+            .filter(|model| seen.insert(model.clone()))
+            .collect();
         for model in &level {
             assert_eq!(
                 records_of(&model.links[1].followed),
@@ -180,7 +198,8 @@ fn search(start: Model, steps: usize) -> usize {
             let mut partitioned = model.clone();
             partitioned.advance(TIMEOUT);
             assert!(
-                partitioned.links[1].state == LinkState::TimedOut && partitioned.links[0].echoed_at.is_none(),
+                partitioned.links[1].state == LinkState::TimedOut
+                    && partitioned.links[0].echoed_at.is_none(),
                 "the link times out"
             );
         }
@@ -209,7 +228,11 @@ fn link_any_fault_sequence_converges() {
 #[test]
 #[ignore = "takes long"]
 fn link_longer_fault_sequences_converge() {
-    println!("{} and {} states", search(Model::new(), 6), search(during_resync(), 4));
+    println!(
+        "{} and {} states",
+        search(Model::new(), 6),
+        search(during_resync(), 4)
+    );
 }
 
 #[test]

@@ -12,7 +12,11 @@ use super::*;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn spawn(scheduler: &Arc<Scheduler>, group: u32, future: impl Future<Output = ()> + Send + 'static) {
+fn spawn(
+    scheduler: &Arc<Scheduler>,
+    group: u32,
+    future: impl Future<Output = ()> + Send + 'static,
+) {
     scheduler.spawn(GroupId(group), Box::pin(future), Region::of(&()));
 }
 
@@ -52,10 +56,17 @@ impl World {
     fn start(seed: u64) -> Arc<Self> {
         let mut random = Prng(seed);
         let scheduler = Scheduler::new(1 + random.below(4) as usize);
-        let count = if seed.is_multiple_of(50) { 3 * ROUND_JOBS_MAX as u64 } else { 1 + random.below(12) };
+        let count = if seed.is_multiple_of(50) {
+            3 * ROUND_JOBS_MAX as u64
+        } else {
+            1 + random.below(12)
+        };
         let busy_percent = [0, 30, 90][random.below(3) as usize];
-        let job =
-            |_| JobModel { is_woken: true, is_busy: random.below(100) < busy_percent, ..JobModel::default() };
+        let job = |_| JobModel {
+            is_woken: true,
+            is_busy: random.below(100) < busy_percent,
+            ..JobModel::default()
+        };
         let world = Arc::new(Self {
             jobs: (0..count).map(job).map(Mutex::new).collect(),
             random: Mutex::new(random),
@@ -82,7 +93,11 @@ impl World {
     }
 
     fn step(&self) {
-        if self.steps.fetch_update(SeqCst, SeqCst, |steps| steps.checked_sub(1)).is_err() {
+        if self
+            .steps
+            .fetch_update(SeqCst, SeqCst, |steps| steps.checked_sub(1))
+            .is_err()
+        {
             return;
         }
         if self.below(2) == 0 {
@@ -101,7 +116,9 @@ impl World {
     /// Runs a round of a worker, if it has been woken and is not in a round.
     fn run_worker(&self, number: usize) {
         let (slot, flag) = &self.workers[number];
-        let Some(mut worker) = lock(slot).take_if(|_| flag.0.swap(false, SeqCst)) else { return };
+        let Some(mut worker) = lock(slot).take_if(|_| flag.0.swap(false, SeqCst)) else {
+            return;
+        };
         worker.resume();
         if worker.round(&flag.clone().into()) {
             flag.0.store(true, SeqCst);
@@ -112,7 +129,8 @@ impl World {
     fn poll_job(&self, number: usize, waker: &Waker) {
         let mut job = lock(&self.jobs[number]);
         // A job is polled only after a wake-up, and by one worker at a time.
-        self.has_failed.fetch_or(job.is_running || !(job.is_woken || job.is_busy), SeqCst);
+        self.has_failed
+            .fetch_or(job.is_running || !(job.is_woken || job.is_busy), SeqCst);
         (job.is_woken, job.is_running, job.waker) = (false, true, Some(waker.clone()));
         let is_busy = job.is_busy;
         drop(job);
@@ -136,7 +154,12 @@ impl World {
         for _ in 0..self.workers.len() * (2 + self.jobs.len() / ROUND_JOBS_MAX) {
             (0..self.workers.len()).for_each(|worker| self.run_worker(worker));
         }
-        if self.jobs.iter().map(lock).any(|job| job.is_woken && !job.is_running) {
+        if self
+            .jobs
+            .iter()
+            .map(lock)
+            .any(|job| job.is_woken && !job.is_running)
+        {
             self.has_failed.store(true, SeqCst);
         }
         self.steps.store(steps, SeqCst);
@@ -157,9 +180,17 @@ fn random_schedules_lose_no_wake_up_and_starve_no_job() {
 
 #[test]
 fn round_polls_ready_jobs_once_in_order_and_then_wakes_host() {
-    let (scheduler, (sender, polls), host) = (Scheduler::new(1), mpsc::channel(), Arc::new(Flag::default()));
+    let (scheduler, (sender, polls), host) = (
+        Scheduler::new(1),
+        mpsc::channel(),
+        Arc::new(Flag::default()),
+    );
     for group in 0..ROUND_JOBS_MAX as u32 + 2 {
-        let (sender, host, waker) = (sender.clone(), host.clone(), after_round(host.clone().into()));
+        let (sender, host, waker) = (
+            sender.clone(),
+            host.clone(),
+            after_round(host.clone().into()),
+        );
         let poll = move |cx: &mut Context<'_>| {
             waker.wake_by_ref();
             cx.waker().wake_by_ref();
@@ -169,17 +200,29 @@ fn round_polls_ready_jobs_once_in_order_and_then_wakes_host() {
         spawn(&scheduler, group, poll_fn(poll));
     }
     let (mut worker, max) = (scheduler.workers().next().unwrap(), ROUND_JOBS_MAX as u32);
-    for expected in [(0..max).collect::<Vec<_>>(), (max..max + 2).chain(0..max - 2).collect()] {
+    for expected in [
+        (0..max).collect::<Vec<_>>(),
+        (max..max + 2).chain(0..max - 2).collect(),
+    ] {
         assert!(worker.round(Waker::noop()));
-        assert!(polls.try_iter().eq(expected.into_iter().map(|group| (group, false))));
+        assert!(
+            polls
+                .try_iter()
+                .eq(expected.into_iter().map(|group| (group, false)))
+        );
         assert!(host.0.swap(false, SeqCst));
     }
 }
 
 fn start(threads: usize) -> (Runtime, Arc<Scheduler>) {
-    let runtime = Builder::new_multi_thread().worker_threads(threads).build().unwrap();
+    let runtime = Builder::new_multi_thread()
+        .worker_threads(threads)
+        .build()
+        .unwrap();
     let scheduler = Scheduler::new(threads);
-    scheduler.workers().for_each(|worker| drop(runtime.spawn(worker.run())));
+    scheduler
+        .workers()
+        .for_each(|worker| drop(runtime.spawn(worker.run())));
     (runtime, scheduler)
 }
 
@@ -225,7 +268,14 @@ fn dropped_runtime_drops_all_jobs() {
     let before = start_job();
     drop(runtime);
     for mut dropped in [before, start_job()] {
-        assert_eq!(dropped.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        assert_eq!(
+            dropped.try_recv(),
+            Err(oneshot::error::TryRecvError::Closed)
+        );
     }
-    assert_eq!(Arc::strong_count(&scheduler), 1, "no job keeps the scheduler alive");
+    assert_eq!(
+        Arc::strong_count(&scheduler),
+        1,
+        "no job keeps the scheduler alive"
+    );
 }

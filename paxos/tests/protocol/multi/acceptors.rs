@@ -15,11 +15,16 @@ fn report_carries_accepted_ballot_not_promised_ballot() {
     cluster.drop_all();
     cluster.inject(3, 1, ballot(8, 3), PREPARE, &[]);
     cluster.complete_writes(1);
-    assert!(cluster.take(is_promise)[0].entries.is_empty(), "entries cannot wait for the promise");
+    assert!(
+        cluster.take(is_promise)[0].entries.is_empty(),
+        "entries cannot wait for the promise"
+    );
     cluster.inject(3, 1, ballot(8, 3), PREPARE, &[]);
     let report = cluster.take(is_promise).remove(0);
     assert_eq!(report.entries, [entry]);
-    assert!(matches!(report.message.body, Body::Promise { accepted, .. } if accepted == ballot(7, 2)));
+    assert!(
+        matches!(report.message.body, Body::Promise { accepted, .. } if accepted == ballot(7, 2))
+    );
 }
 
 /// phxpaxos #145; libpaxos always gives every proposer the same first ballot. A ballot is not sent before its owner's promise is durable,
@@ -38,7 +43,10 @@ fn ballot_after_restart_is_not_reused() {
     assert!(second > first);
     cluster.drop_all();
     late.iter().for_each(|packet| cluster.deliver(packet));
-    assert!(cluster.packets.is_empty(), "promises of the earlier ballot elect no leader");
+    assert!(
+        cluster.packets.is_empty(),
+        "promises of the earlier ballot elect no leader"
+    );
 }
 
 /// Until a proposer's own promise is durable, the proposer sends nothing at that ballot, not even the commit index.
@@ -53,10 +61,17 @@ fn own_ballot_is_sent_only_once_durable() {
     cluster.deliver_only(|_| true);
     cluster.deliver_only(|_| true);
     cluster.fire(1);
-    assert_eq!((cluster.engine(1).promised(), cluster.commit(1)), (ballot(2, 1), 2));
+    assert_eq!(
+        (cluster.engine(1).promised(), cluster.commit(1)),
+        (ballot(2, 1), 2)
+    );
     assert!(cluster.packets.is_empty(), "{:?}", cluster.packets);
     cluster.restart(1);
-    assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "the ballot that was never sent is lost");
+    assert_eq!(
+        cluster.engine(1).promised(),
+        ballot(1, 2),
+        "the ballot that was never sent is lost"
+    );
 }
 
 /// Only the owner of a ballot may send messages at that ballot.

@@ -6,13 +6,17 @@ use consensus_api::{Engine, EntryKind, Index, NodeId, Outcome, ReadRound, Role};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{
-    Cluster, ClusterExt, ballot, is_ask, is_prepare, is_promise, timing, voters, windowed, with_learners,
+    Cluster, ClusterExt, ballot, is_ask, is_prepare, is_promise, timing, voters, windowed,
+    with_learners,
 };
 
 /// Returns the slot of the newest membership entry in a member's log.
 fn slot_of_membership(cluster: &Cluster, id: u64) -> u64 {
     let entries = cluster.member(id).disk.view().entries();
-    let found = entries.values().rev().find(|entry| entry.kind == EntryKind::Membership);
+    let found = entries
+        .values()
+        .rev()
+        .find(|entry| entry.kind == EntryKind::Membership);
     found.expect("the log has a membership entry").index.0
 }
 
@@ -55,8 +59,15 @@ fn proposals_beyond_window_are_queued() {
         })
         .collect();
     // A rejected proposal could be overtaken by the next proposal of the same member.
-    assert!(outcomes.iter().all(|outcome| matches!(outcome, Outcome::Accepted(_))));
-    assert!(!cluster.engine(1).takes_proposals(), "the node queues further proposals");
+    assert!(
+        outcomes
+            .iter()
+            .all(|outcome| matches!(outcome, Outcome::Accepted(_)))
+    );
+    assert!(
+        !cluster.engine(1).takes_proposals(),
+        "the node queues further proposals"
+    );
     assert_eq!(cluster.last(1), chosen + 4);
     cluster.settle();
     assert!(cluster.engine(1).takes_proposals());
@@ -80,7 +91,11 @@ fn change_moves_quorum_to_new_voters_after_window() {
     cluster.propose(1);
     let before = cluster.commit(1);
     cluster.settle_without(&[4, 5]);
-    assert_eq!(cluster.commit(1), before, "removed members decide nothing any more");
+    assert_eq!(
+        cluster.commit(1),
+        before,
+        "removed members decide nothing any more"
+    );
     cluster.run_without(timing().heartbeat * 3, &[2, 3]);
     assert_eq!(cluster.commit(1), before + 1);
 }
@@ -95,9 +110,16 @@ fn change_before_effective_slot_needs_old_voters() {
         cluster.turn();
     }
     cluster.settle_without(&[2, 3]);
-    assert!(cluster.commit(1) < slot + 7, "only 1, 4 and 5 have accepted the slots below {}", slot + 8);
+    assert!(
+        cluster.commit(1) < slot + 7,
+        "only 1, 4 and 5 have accepted the slots below {}",
+        slot + 8
+    );
     let knows_2 = |cluster: &Cluster| cluster.engine(1).membership().contains(NodeId(2));
-    assert!(knows_2(&cluster), "outgoing members are known, with address and disk, until the change is over");
+    assert!(
+        knows_2(&cluster),
+        "outgoing members are known, with address and disk, until the change is over"
+    );
     cluster.run(timing().heartbeat * 4);
     assert!(cluster.commit(1) >= slot + 8 && !knows_2(&cluster));
 }
@@ -123,15 +145,19 @@ fn voter_replacement_with_leader_crash_at_any_step_recovers() {
             }
             cluster.crash(1);
             cluster.run(timing().election_timeout_max * 6);
-            let leader =
-                cluster.leader().unwrap_or_else(|| panic!("no member leads: {window}, {crash_step}"));
+            let leader = cluster
+                .leader()
+                .unwrap_or_else(|| panic!("no member leads: {window}, {crash_step}"));
             cluster.restart(1);
             cluster.run(timing().election_timeout_max * 2);
             let before = cluster.committed.len();
             let leader = cluster.leader().unwrap_or(leader);
             cluster.propose(leader);
             cluster.run(timing().heartbeat * 4);
-            assert!(cluster.committed.len() > before, "window {window}, crash step {crash_step}");
+            assert!(
+                cluster.committed.len() > before,
+                "window {window}, crash step {crash_step}"
+            );
         }
     }
 }
@@ -144,7 +170,10 @@ fn new_voters_are_sent_prepare_at_current_ballot() {
     let prepares = |cluster: &mut Cluster| {
         let recipients = cluster.take(is_prepare);
         recipients.iter().for_each(|packet| cluster.deliver(packet));
-        recipients.iter().map(|packet| packet.to).collect::<Vec<_>>()
+        recipients
+            .iter()
+            .map(|packet| packet.to)
+            .collect::<Vec<_>>()
     };
     let mut recipients = Vec::new();
     for _ in 0..40 {
@@ -155,7 +184,11 @@ fn new_voters_are_sent_prepare_at_current_ballot() {
     recipients.dedup();
     assert_eq!(recipients, [4, 5], "only the new voters are sent `Prepare`");
     cluster.run(timing().heartbeat * 4);
-    assert_eq!((cluster.leader(), cluster.round(1)), (Some(1), 1), "one ballot");
+    assert_eq!(
+        (cluster.leader(), cluster.round(1)),
+        (Some(1), 1),
+        "one ballot"
+    );
 }
 
 #[test]
@@ -190,7 +223,9 @@ fn completed_change_survives_loss_of_removed_voters() {
     cluster.crash(1);
     (2..=4).for_each(|id| cluster.restart(id));
     cluster.run_without(timing().election_timeout_max * 6, &[1]);
-    let leader = cluster.leader().expect("the new voters need no other member");
+    let leader = cluster
+        .leader()
+        .expect("the new voters need no other member");
     assert!(cluster.commit(leader) >= done);
 }
 
@@ -225,11 +260,18 @@ fn membership_waits_until_lower_slots_are_chosen() {
     );
     let change = cluster.change_to(2, voters([2, 3]));
     cluster.propose(2);
-    assert_eq!(cluster.last(2), slot, "neither the membership nor the command is proposed yet");
+    assert_eq!(
+        cluster.last(2),
+        slot,
+        "neither the membership nor the command is proposed yet"
+    );
     cluster.run(timing().heartbeat * 8);
     assert_eq!(slot_of_membership(&cluster, 2), slot + 1);
     assert_eq!(cluster.outcomes(2, change)[1..], [Outcome::Completed]);
-    assert_eq!((cluster.voters(2), cluster.voters(3)), (vec![2, 3], vec![2, 3]));
+    assert_eq!(
+        (cluster.voters(2), cluster.voters(3)),
+        (vec![2, 3], vec![2, 3])
+    );
 }
 
 /// A leader neither starts nor completes another change until the new voters have persisted what the old voters decided.
@@ -291,23 +333,35 @@ fn learner_removed_by_change_learns_of_completion() {
     cluster.hung.insert(2);
     cluster.change_to(1, voters([1, 2]));
     cluster.run(timing().heartbeat * 4);
-    assert!(cluster.engine(4).membership().is_joint(), "the learner knows of the change");
+    assert!(
+        cluster.engine(4).membership().is_joint(),
+        "the learner knows of the change"
+    );
     cluster.hung.clear();
     cluster.run(timing().heartbeat * 4);
     assert!(
-        cluster.engine(4).membership().has_same_members(&voters([1, 2])),
+        cluster
+            .engine(4)
+            .membership()
+            .has_same_members(&voters([1, 2])),
         "the learner knows that the change is complete"
     );
 }
 
 #[test]
 fn change_with_non_intersecting_quorums_is_rejected() {
-    let options = MultiPaxosConfig::default().phase_1_quorum(Some(2)).phase_2_quorum(Some(2));
+    let options = MultiPaxosConfig::default()
+        .phase_1_quorum(Some(2))
+        .phase_2_quorum(Some(2));
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
     cluster.join(4);
     cluster.elect(1);
     let two_and_two_of_four = cluster.change_to(1, voters(1..=4));
-    assert!(cluster.refusal(1, two_and_two_of_four).contains("would not intersect"));
+    assert!(
+        cluster
+            .refusal(1, two_and_two_of_four)
+            .contains("would not intersect")
+    );
 }
 
 /// pikiwidb-raft #385, omnipaxos PR #58: a snapshot taken while a change waits to take effect records both memberships, and the slot at
@@ -315,8 +369,9 @@ fn change_with_non_intersecting_quorums_is_rejected() {
 #[test]
 fn snapshot_during_pending_change_keeps_both_memberships() {
     let mut cluster = windowed(3, 4);
-    let both =
-        voters([3, 4]).with_effect_from([1, 2, 3].map(NodeId), Index(11)).expect("the membership is valid");
+    let both = voters([3, 4])
+        .with_effect_from([1, 2, 3].map(NodeId), Index(11))
+        .expect("the membership is valid");
     cluster.receive_snapshot((2, 3), 8, ballot(1, 2), &both);
     cluster.complete_writes(3);
     for _ in 0..2 {
@@ -324,7 +379,11 @@ fn snapshot_during_pending_change_keeps_both_memberships() {
         cluster.wait_long();
         cluster.drop_all();
         cluster.fire(3);
-        let mut recipients: Vec<u64> = cluster.take(|_| true).iter().map(|packet| packet.to).collect();
+        let mut recipients: Vec<u64> = cluster
+            .take(|_| true)
+            .iter()
+            .map(|packet| packet.to)
+            .collect();
         recipients.sort_unstable();
         assert_eq!(
             recipients,
@@ -345,7 +404,9 @@ fn read_confirmation_restarts_when_voters_change() {
     // The old voters acknowledge only rounds from before the read began. The new voters acknowledge later rounds.
     for _ in 0..100 {
         for mut packet in cluster.take(|packet| [2, 3].contains(&packet.from)) {
-            if let Body::Accepted { round, .. } | Body::Heard { round, .. } = &mut packet.message.body {
+            if let Body::Accepted { round, .. } | Body::Heard { round, .. } =
+                &mut packet.message.body
+            {
                 *round = ReadRound(0);
             }
             cluster.deliver(&packet);
@@ -353,7 +414,10 @@ fn read_confirmation_restarts_when_voters_change() {
         cluster.turn();
         cluster.pass(Duration::from_millis(10));
     }
-    let read_index = cluster.answer(1, 1).expect("the read completes").expect("the read succeeds");
+    let read_index = cluster
+        .answer(1, 1)
+        .expect("the read completes")
+        .expect("the read succeeds");
     assert!(
         read_index > slot_of_membership(&cluster, 1),
         "{read_index}: at an index that the new voters confirmed"

@@ -6,7 +6,9 @@ use crate::multi::{Cluster, ClusterExt, is_prepare, is_promise, voters};
 
 /// Returns 5 voters, with `store` recorded as the disk of node 3.
 fn with_disk_of_third(store: u128) -> Membership {
-    voters(1..=5).with_store(NodeId(3), StoreId(store)).expect("the node is a member")
+    voters(1..=5)
+        .with_store(NodeId(3), StoreId(store))
+        .expect("the node is a member")
 }
 
 /// During phase 1, a snapshot from a lower ballot shows that a member that has promised now has a different disk. No report covers what
@@ -17,7 +19,10 @@ fn promise_of_replaced_disk_is_discarded() {
     let ballot = cluster.begin_ballot(5);
     let prepares = cluster.take(is_prepare);
     let ask = |cluster: &mut Cluster, id| {
-        let asked = prepares.iter().find(|packet| packet.to == id).expect("the node was sent `Prepare`");
+        let asked = prepares
+            .iter()
+            .find(|packet| packet.to == id)
+            .expect("the node was sent `Prepare`");
         cluster.deliver(asked);
         cluster.complete_writes(id);
         cluster.deliver_only(|packet| is_promise(packet) && packet.to == 5);
@@ -30,9 +35,15 @@ fn promise_of_replaced_disk_is_discarded() {
     cluster.snapshot(2, 0);
     cluster.carry_snapshot(2, 5);
     cluster.complete_writes(5);
-    assert_eq!(cluster.engine(5).membership().store(NodeId(3)), Some(StoreId(8)));
+    assert_eq!(
+        cluster.engine(5).membership().store(NodeId(3)),
+        Some(StoreId(8))
+    );
     ask(&mut cluster, 4);
-    assert_eq!((cluster.engine(5).promised(), cluster.role(5)), (ballot, Role::Candidate));
+    assert_eq!(
+        (cluster.engine(5).promised(), cluster.role(5)),
+        (ballot, Role::Candidate)
+    );
     ask(&mut cluster, 3);
     assert_eq!(cluster.role(5), Role::Leader);
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use consensus_api::{Role, Setup, StartError};
 use quorate_paxos::{Body, MultiPaxosConfig};
 
-use crate::multi::{Cluster, ClusterExt, PREPARE, ballot, is_prepare, timing, voters, with_learners};
+use crate::multi::{
+    Cluster, ClusterExt, PREPARE, ballot, is_prepare, timing, voters, with_learners,
+};
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -17,9 +19,14 @@ fn two_candidates_in_same_round_elect_higher_node_id() {
     cluster.fire(3);
     cluster.deliver_only(|packet| matches!(packet.message.body, Body::PreElect { .. }));
     cluster.turn_where(|packet| matches!(packet.message.body, Body::PreElectAck { .. }));
-    assert_eq!((cluster.engine(1).promised(), cluster.engine(3).promised()), (ballot(1, 1), ballot(1, 3)));
+    assert_eq!(
+        (cluster.engine(1).promised(), cluster.engine(3).promised()),
+        (ballot(1, 1), ballot(1, 3))
+    );
     cluster.settle();
-    let leaders: Vec<u64> = (1..=3).filter(|id| cluster.role(*id) == Role::Leader).collect();
+    let leaders: Vec<u64> = (1..=3)
+        .filter(|id| cluster.role(*id) == Role::Leader)
+        .collect();
     assert_eq!(leaders, [3], "the higher number wins the round");
 }
 
@@ -48,7 +55,11 @@ fn leader_seeing_higher_ballot_steps_down_and_reruns_phase_one() {
     cluster.inject(3, 2, ballot(9, 3), PREPARE, &[]);
     cluster.write(1);
     assert_eq!(cluster.role(1), Role::Follower);
-    assert_eq!(cluster.engine(1).promised(), ballot(1, 1), "a refusal is no promise");
+    assert_eq!(
+        cluster.engine(1).promised(),
+        ballot(1, 1),
+        "a refusal is no promise"
+    );
     cluster.campaign(1);
     cluster.settle();
     assert_eq!((cluster.role(1), cluster.round(1)), (Role::Leader, 10));
@@ -63,8 +74,14 @@ fn chain_topology_keeps_leader_and_far_end_catches_up() {
         cluster.propose(1);
         cluster.run_where(timing().election_timeout_max, is_connected);
     }
-    assert_eq!((cluster.leader(), cluster.round(1), cluster.round(2)), (Some(1), 1, 1));
-    assert!(cluster.commit(3) >= 8, "node 3 learns node 1's chosen values from node 2");
+    assert_eq!(
+        (cluster.leader(), cluster.round(1), cluster.round(2)),
+        (Some(1), 1, 1)
+    );
+    assert!(
+        cluster.commit(3) >= 8,
+        "node 3 learns node 1's chosen values from node 2"
+    );
 }
 
 /// A member that cannot win the pre-vote starts no ballot, so it does not depose the leader when it reconnects.
@@ -74,7 +91,10 @@ fn isolated_member_reconnecting_does_not_depose_leader() {
     cluster.run_without(LONG, &[3]);
     assert_eq!(cluster.role(3), Role::Candidate);
     cluster.run(LONG);
-    assert_eq!((cluster.leader(), cluster.round(1), cluster.role(3)), (Some(1), 1, Role::Follower));
+    assert_eq!(
+        (cluster.leader(), cluster.round(1), cluster.role(3)),
+        (Some(1), 1, Role::Follower)
+    );
 }
 
 /// frankenpaxos #20 and others: quorum sizes that may not intersect are rejected at startup.
@@ -82,15 +102,23 @@ fn isolated_member_reconnecting_does_not_depose_leader() {
 fn startup_with_non_intersecting_quorums_fails() {
     for members in 1..=7_usize {
         let cluster = Cluster::new(members as u64);
-        for (first, second) in (0..=8).flat_map(|first| (0..=8).map(move |second| (first, second))) {
-            let options =
-                MultiPaxosConfig::default().phase_1_quorum(Some(first)).phase_2_quorum(Some(second));
-            let started = cluster.recover(Setup { options, ..cluster.setup(1) });
+        for (first, second) in (0..=8).flat_map(|first| (0..=8).map(move |second| (first, second)))
+        {
+            let options = MultiPaxosConfig::default()
+                .phase_1_quorum(Some(first))
+                .phase_2_quorum(Some(second));
+            let started = cluster.recover(Setup {
+                options,
+                ..cluster.setup(1)
+            });
             let intersect = (1..=members).contains(&first) && (1..=members).contains(&second);
             let intersect = intersect && first + second > members;
-            assert_eq!(started.is_ok(), intersect, "{first} and {second} of {members}");
-            let names_quorum_option =
-                matches!(started, Err(StartError::Options { field, .. }) if field.ends_with("_quorum"));
+            assert_eq!(
+                started.is_ok(),
+                intersect,
+                "{first} and {second} of {members}"
+            );
+            let names_quorum_option = matches!(started, Err(StartError::Options { field, .. }) if field.ends_with("_quorum"));
             assert_eq!(names_quorum_option, !intersect);
         }
     }
@@ -99,7 +127,9 @@ fn startup_with_non_intersecting_quorums_fails() {
 /// Howard, Malkhi, Spiegelman 2016: a smaller phase 2 quorum needs a larger phase 1 quorum.
 #[test]
 fn flexible_quorums_commit_with_two_of_five_and_elect_with_four() {
-    let options = MultiPaxosConfig::default().phase_1_quorum(Some(4)).phase_2_quorum(Some(2));
+    let options = MultiPaxosConfig::default()
+        .phase_1_quorum(Some(4))
+        .phase_2_quorum(Some(2));
     let mut cluster = Cluster::with_options(voters(1..=5), options, 1);
     cluster.elect(1);
     cluster.write_without(1, 1, &[3, 4, 5]);
@@ -126,7 +156,11 @@ fn cluster_with_sparse_node_ids_commits() {
 fn single_member_leads_once_own_promise_is_durable() {
     let mut cluster = Cluster::new(1);
     cluster.fire(1);
-    assert_eq!(cluster.role(1), Role::Candidate, "the member's own promise is not durable");
+    assert_eq!(
+        cluster.role(1),
+        Role::Candidate,
+        "the member's own promise is not durable"
+    );
     cluster.settle();
     cluster.write(1);
     assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Leader, 2));
@@ -143,5 +177,8 @@ fn learner_without_leader_starts_no_ballot() {
     cluster.crash(1);
     cluster.campaign(4);
     cluster.settle();
-    assert_eq!((cluster.role(4), cluster.engine(4).promised()), (Role::Learner, ballot(1, 1)));
+    assert_eq!(
+        (cluster.role(4), cluster.engine(4).promised()),
+        (Role::Learner, ballot(1, 1))
+    );
 }

@@ -4,8 +4,8 @@ use consensus_api::Index;
 use quorate_paxos::Body;
 
 use crate::multi::{
-    Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_ask, is_learn, is_prepare, is_promise,
-    timing,
+    Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_ask, is_learn, is_prepare,
+    is_promise, timing,
 };
 
 /// A follower requests the entries that it missed, and receives them in several frames.
@@ -20,7 +20,10 @@ fn restarted_follower_requests_missed_entries() {
     cluster.run(timing().heartbeat * 3);
     cluster.restart(3);
     cluster.run(timing().heartbeat * 10);
-    assert_eq!((cluster.commit(3), cluster.shape(3)), (21, cluster.shape(1)));
+    assert_eq!(
+        (cluster.commit(3), cluster.shape(3)),
+        (21, cluster.shape(1))
+    );
 }
 
 /// Members catch up from each other even without a leader.
@@ -61,7 +64,10 @@ fn catch_up_source_losing_commit_index_is_replaced() {
     let mut cluster = Cluster::led(3);
     cluster.write_without(1, 9, &[3]);
     cluster.run_without(timing().heartbeat * 2, &[3]);
-    assert_eq!((cluster.commit(1), cluster.commit(2), cluster.commit(3)), (10, 10, 1));
+    assert_eq!(
+        (cluster.commit(1), cluster.commit(2), cluster.commit(3)),
+        (10, 10, 1)
+    );
     cluster.restart(1);
     assert_eq!(cluster.commit(1), 0, "no watermark was written yet");
     cluster.run(timing().election_timeout_max * 4);
@@ -79,7 +85,11 @@ fn commit_overtaking_entries_causes_no_catch_up_request() {
     assert_eq!(cluster.commit(1), 2);
     assert!(cluster.packets.iter().all(|packet| !is_ask(packet)));
     late.iter().for_each(|packet| cluster.deliver(packet));
-    assert_eq!(cluster.commit(3), 2, "the announcement counts once the entry is there");
+    assert_eq!(
+        cluster.commit(3),
+        2,
+        "the announcement counts once the entry is there"
+    );
 }
 
 /// Chosen entries of a higher ballot prove to a leader that it has been replaced.
@@ -90,7 +100,13 @@ fn leader_learning_entries_of_higher_ballot_steps_down() {
     cluster.drop_all();
     cluster.elect_without(2, &[1]);
     cluster.write_without(2, 1, &[1]);
-    cluster.inject(1, 2, cluster.engine(1).promised(), Body::Ask { from: Index(2) }, &[]);
+    cluster.inject(
+        1,
+        2,
+        cluster.engine(1).promised(),
+        Body::Ask { from: Index(2) },
+        &[],
+    );
     let learn = cluster.take(is_learn).remove(0);
     cluster.deliver(&learn);
     assert_ne!(cluster.leader(), Some(1));
@@ -116,7 +132,14 @@ fn commit_index_lost_by_all_is_recovered_by_new_ballot() {
     }
     cluster.drop_all();
     cluster.restart(1);
-    assert_eq!((cluster.commit(1), cluster.commit(2), cluster.shape(3).as_str()), (0, 0, "n...n"));
+    assert_eq!(
+        (
+            cluster.commit(1),
+            cluster.commit(2),
+            cluster.shape(3).as_str()
+        ),
+        (0, 0, "n...n")
+    );
     cluster.run(timing().election_timeout_max * 6);
     let leader = cluster.leader().expect("there is a leader again");
     assert_eq!(&cluster.shape(leader)[..4], "nCCC");
@@ -133,7 +156,13 @@ fn commit_index_lost_by_follower_causes_new_proposal() {
     cluster.turn_where(|packet| is_accept(packet) && packet.to == 1);
     cluster.deliver_only(is_accepted);
     cluster.drop_all();
-    cluster.inject(2, 3, cluster.engine(3).promised(), Body::Ask { from: Index(2) }, &[]);
+    cluster.inject(
+        2,
+        3,
+        cluster.engine(3).promised(),
+        Body::Ask { from: Index(2) },
+        &[],
+    );
     let learn = cluster.take(is_learn).remove(0);
     cluster.crash(3);
 
@@ -153,7 +182,11 @@ fn commit_index_lost_by_follower_causes_new_proposal() {
     );
     cluster.drop_all();
     cluster.restart(2);
-    assert_eq!(cluster.commit(2), 0, "the commit index is lost in the crash");
+    assert_eq!(
+        cluster.commit(2),
+        0,
+        "the commit index is lost in the crash"
+    );
     cluster.run(timing().election_timeout_max * 6);
     assert_eq!(cluster.commit(1), cluster.last(1));
 }
@@ -164,8 +197,19 @@ fn entry_after_gap_or_above_commit_index_is_not_learned() {
     let mut cluster = Cluster::led(3);
     cluster.write_without(1, 2, &[3]);
     let learn = |cluster: &mut Cluster, slot, commit| {
-        let entry = cluster.held(1, slot).expect("the leader has the entry").clone();
-        cluster.inject(1, 3, ballot(1, 1), Body::Learn { commit: Index(commit) }, &[entry]);
+        let entry = cluster
+            .held(1, slot)
+            .expect("the leader has the entry")
+            .clone();
+        cluster.inject(
+            1,
+            3,
+            ballot(1, 1),
+            Body::Learn {
+                commit: Index(commit),
+            },
+            &[entry],
+        );
         cluster.commit(3)
     };
     assert_eq!(learn(&mut cluster, 3, 3), 1);

@@ -22,7 +22,9 @@ mod snapshots;
 mod transfers;
 
 use consensus_api::{Entry, Generation, Index, NodeId, ReadRound};
-use quorate_paxos::{Body, LeaderInfo, Message, MultiPaxos, MultiPaxosConfig, QuorumConfig, Quorums};
+use quorate_paxos::{
+    Body, LeaderInfo, Message, MultiPaxos, MultiPaxosConfig, QuorumConfig, Quorums,
+};
 use testkit::protocol::properties::{Kind, Subject};
 
 pub(crate) use testkit::protocol::{timing, value, voters};
@@ -44,7 +46,9 @@ impl Subject for MultiPaxosSubject {
 
     /// A change takes effect only once a whole window is filled, so both a small and a large window are tested.
     fn options_for_changes() -> Vec<MultiPaxosConfig> {
-        [16, 1024].map(|window| MultiPaxosConfig::default().window_entries_max(window)).to_vec()
+        [16, 1024]
+            .map(|window| MultiPaxosConfig::default().window_entries_max(window))
+            .to_vec()
     }
 
     fn kind(message: &Message) -> Kind {
@@ -60,7 +64,11 @@ impl Subject for MultiPaxosSubject {
 
 /// Returns a cluster with voters `1..=count` and a window of `window` slots.
 pub(crate) fn windowed(count: u64, window: u64) -> Cluster {
-    Cluster::with_options(voters(1..=count), MultiPaxosConfig::default().window_entries_max(window), 1)
+    Cluster::with_options(
+        voters(1..=count),
+        MultiPaxosConfig::default().window_entries_max(window),
+        1,
+    )
 }
 
 /// Elects node 1 of the voters 1, 2 and 3, and adds the caught-up learners 4 and 5.
@@ -75,17 +83,31 @@ pub(crate) fn with_learners(mut cluster: Cluster) -> Cluster {
 
 /// Returns the quorum configuration with this window and majority quorums.
 pub(crate) const fn sizes(window: u64) -> QuorumConfig {
-    QuorumConfig { window, quorums: Quorums { phase_1: None, phase_2: None } }
+    QuorumConfig {
+        window,
+        quorums: Quorums {
+            phase_1: None,
+            phase_2: None,
+        },
+    }
 }
 
 /// Returns the [`LeaderInfo`] of a leader that has proposed nothing yet.
 pub(crate) const fn leader_info(sizes: QuorumConfig) -> LeaderInfo {
-    LeaderInfo { commit: Index::ZERO, barrier: Index::ZERO, round: ReadRound(0), sizes }
+    LeaderInfo {
+        commit: Index::ZERO,
+        barrier: Index::ZERO,
+        round: ReadRound(0),
+        sizes,
+    }
 }
 
 pub(crate) const ACCEPT: Body = Body::Accept(leader_info(sizes(1024)));
-pub(crate) const PREPARE: Body =
-    Body::Prepare { from: Index(1), after: Generation::ZERO, sizes: sizes(1024) };
+pub(crate) const PREPARE: Body = Body::Prepare {
+    from: Index(1),
+    after: Generation::ZERO,
+    sizes: sizes(1024),
+};
 
 /// Extension methods of the test cluster for Multi-Paxos.
 pub(crate) trait ClusterExt {
@@ -102,13 +124,22 @@ impl ClusterExt for Cluster {
         self.deliver_only(|packet| matches!(packet.message.body, Body::PreElectAck { .. }));
         self.complete_writes(id);
         let ballot = self.engine(id).promised();
-        assert_eq!(ballot.node, NodeId(id), "node {id} should have begun a ballot");
+        assert_eq!(
+            ballot.node,
+            NodeId(id),
+            "node {id} should have begun a ballot"
+        );
         ballot
     }
 
     fn inject(&mut self, from: u64, to: u64, ballot: Generation, body: Body, entries: &[Entry]) {
         let message = Message { ballot, body };
-        self.deliver(&Packet { from, to, message, entries: entries.to_vec() });
+        self.deliver(&Packet {
+            from,
+            to,
+            message,
+            entries: entries.to_vec(),
+        });
     }
 }
 

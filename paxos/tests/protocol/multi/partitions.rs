@@ -17,12 +17,24 @@ fn lagging_hub_becomes_leader_and_catches_up() {
             assert_eq!((cluster.commit(2), cluster.last(1)), (31, 1));
             let star = Links::star(1, if is_gone { 3 } else { 2 }..=count);
             let (leader, took) = cluster.until_committed(&star).expect("someone leads");
-            println!("engine multi-paxos, constrained, {count} members: node {leader} leads after {took:?}");
+            println!(
+                "engine multi-paxos, constrained, {count} members: node {leader} leads after {took:?}"
+            );
             let reaches_a_quorum = leader == 1 || (count, leader) == (3, 3);
-            assert!(reaches_a_quorum, "of five, only the hub reaches three: {leader}");
-            let waits = if is_gone { one_timeout() } else { two_timeouts() };
+            assert!(
+                reaches_a_quorum,
+                "of five, only the hub reaches three: {leader}"
+            );
+            let waits = if is_gone {
+                one_timeout()
+            } else {
+                two_timeouts()
+            };
             assert!(waits.contains(&took), "{took:?}");
-            assert!(cluster.commit(leader) >= 32, "the leader has learnt the missing entries");
+            assert!(
+                cluster.commit(leader) >= 32,
+                "the leader has learnt the missing entries"
+            );
             assert_eq!(cluster.shape(leader)[..31], cluster.shape(2)[..31]);
             cluster.assert_stays(&star, leader);
         }

@@ -4,17 +4,23 @@ use consensus_api::{Engine, Entry, EntryKind, FlowLimits, Generation, Index, Rol
 use quorate_paxos::{Body, MultiPaxosConfig};
 
 use crate::multi::{
-    ACCEPT, Cluster, ClusterExt, Packet, ballot, is_accept, is_prepare, is_promise, log_of, timing, value,
-    voters, windowed,
+    ACCEPT, Cluster, ClusterExt, Packet, ballot, is_accept, is_prepare, is_promise, log_of, timing,
+    value, voters, windowed,
 };
 
 /// Returns 3 voters with a phase 1 quorum of `promises`, and the entries that were placed in their logs as (node, slot, ballot).
 fn with_accepted_values(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cluster, Vec<Entry>) {
     let options = MultiPaxosConfig::default().phase_1_quorum(Some(promises));
     let mut cluster = Cluster::with_options(voters(1..=3), options, 1);
-    let entries: Vec<Entry> = logs.iter().map(|(_, slot, ballot)| cluster.placed(*slot, *ballot)).collect();
+    let entries: Vec<Entry> = logs
+        .iter()
+        .map(|(_, slot, ballot)| cluster.placed(*slot, *ballot))
+        .collect();
     for id in 1..=3 {
-        let held = logs.iter().zip(&entries).filter(|((node, ..), _)| *node == id);
+        let held = logs
+            .iter()
+            .zip(&entries)
+            .filter(|((node, ..), _)| *node == id);
         let held: Vec<Entry> = held.map(|(_, entry)| entry.clone()).collect();
         cluster.add(id, log_of(&held));
     }
@@ -25,7 +31,8 @@ fn with_accepted_values(promises: usize, logs: &[(u64, u64, Generation)]) -> (Cl
 #[test]
 fn value_of_higher_ballot_is_adopted_in_either_report_order() {
     for order in [[2, 3], [3, 2]] {
-        let (mut cluster, entries) = with_accepted_values(3, &[(2, 1, ballot(3, 2)), (3, 1, ballot(5, 3))]);
+        let (mut cluster, entries) =
+            with_accepted_values(3, &[(2, 1, ballot(3, 2)), (3, 1, ballot(5, 3))]);
         cluster.begin_ballot(1);
         for _ in 0..3 {
             for id in order {
@@ -49,9 +56,16 @@ fn values_are_adopted_per_slot_not_per_log() {
     let (mut cluster, entries) = with_accepted_values(3, &logs);
     cluster.elect(1);
     for (slot, entry) in [(9, 0), (5, 1), (6, 2), (7, 3), (8, 4)] {
-        assert_eq!(cluster.held(1, slot).map(value), Some(value(&entries[entry])), "slot {slot}");
+        assert_eq!(
+            cluster.held(1, slot).map(value),
+            Some(value(&entries[entry])),
+            "slot {slot}"
+        );
     }
-    assert_eq!((cluster.shape(1).as_str(), cluster.commit(1)), ("nnnnCCCCCn", 10));
+    assert_eq!(
+        (cluster.shape(1).as_str(), cluster.commit(1)),
+        ("nnnnCCCCCn", 10)
+    );
 }
 
 /// paxi has `TODO nil gap?` here: its log would stall for ever at the hole.
@@ -127,7 +141,10 @@ fn client_proposals_wait_for_recovery_beyond_window() {
     cluster.campaign(1);
     let mut rounds = 0;
     while cluster.role(1) != Role::Leader {
-        assert!(cluster.last(1) <= cluster.commit(1) + 2, "no more than the window is open");
+        assert!(
+            cluster.last(1) <= cluster.commit(1) + 2,
+            "no more than the window is open"
+        );
         cluster.turn_where(|packet| packet.to != 3);
         cluster.propose(1); // rejected until recovery is complete
         rounds += 1;
@@ -137,7 +154,10 @@ fn client_proposals_wait_for_recovery_beyond_window() {
     cluster.write(1);
     assert_eq!(cluster.shape(1), "nCnnCCnnCnCC");
     for entry in &entries {
-        assert_eq!(cluster.held(1, entry.index.0).map(value), Some(value(entry)));
+        assert_eq!(
+            cluster.held(1, entry.index.0).map(value),
+            Some(value(entry))
+        );
     }
 }
 
@@ -188,8 +208,14 @@ fn value_held_only_by_new_leader_is_adopted() {
 #[test]
 fn long_report_is_sent_in_bounded_frames() {
     let mut cluster = Cluster::new(3);
-    let entries: Vec<Entry> = (1..=100).map(|slot| cluster.placed(slot, ballot(1, 2))).collect();
-    cluster.limits = FlowLimits { inflight_frames_max: 2, inflight_bytes_max: 1000, frame_bytes_max: 300 };
+    let entries: Vec<Entry> = (1..=100)
+        .map(|slot| cluster.placed(slot, ballot(1, 2)))
+        .collect();
+    cluster.limits = FlowLimits {
+        inflight_frames_max: 2,
+        inflight_bytes_max: 1000,
+        frame_bytes_max: 300,
+    };
     for id in 1..=3 {
         let held: &[Entry] = if id == 2 { &entries } else { &[] };
         cluster.add(id, log_of(held));
@@ -197,7 +223,11 @@ fn long_report_is_sent_in_bounded_frames() {
     cluster.campaign(1);
     let mut reports = 0;
     for _ in 0..400 {
-        reports += cluster.packets.iter().filter(|packet| is_promise(packet) && packet.to == 1).count();
+        reports += cluster
+            .packets
+            .iter()
+            .filter(|packet| is_promise(packet) && packet.to == 1)
+            .count();
         let bytes = |packet: &Packet| packet.entries.iter().map(Entry::record_len).sum::<usize>();
         assert!(cluster.packets.iter().all(|packet| bytes(packet) <= 300));
         cluster.turn_where(|packet| packet.to != 3);
@@ -205,7 +235,10 @@ fn long_report_is_sent_in_bounded_frames() {
     }
     assert!(reports > 30, "{reports} frames");
     assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Leader, 101));
-    assert!((1..=100).all(|slot| cluster.held(1, slot).map(|entry| entry.kind) == Some(EntryKind::Commands)));
+    assert!(
+        (1..=100)
+            .all(|slot| cluster.held(1, slot).map(|entry| entry.kind) == Some(EntryKind::Commands))
+    );
 }
 
 /// A report part whose entries do not match its header was read before the log changed. The leader ignores it and asks again.
@@ -220,7 +253,13 @@ fn inconsistent_report_is_ignored_and_requested_again() {
     cluster.drop_all();
     let stale = cluster.placed(1, ballot(2, 3));
     let last = Index(1);
-    let body = Body::Promise { from: last, upto: last, accepted: ballot(3, 2), commit: Index(0), last };
+    let body = Body::Promise {
+        from: last,
+        upto: last,
+        accepted: ballot(3, 2),
+        commit: Index(0),
+        last,
+    };
     cluster.inject(2, 1, own_ballot, body, &[stale]);
     assert_eq!(cluster.last(1), 0);
     cluster.run_without(timing().heartbeat * 3, &[3]);
@@ -231,12 +270,18 @@ fn inconsistent_report_is_ignored_and_requested_again() {
 #[test]
 fn value_accepted_after_hole_is_kept() {
     let mut cluster = Cluster::new(3);
-    let (late, early) = (cluster.placed(7, ballot(1, 2)), cluster.placed(1, ballot(2, 3)));
+    let (late, early) = (
+        cluster.placed(7, ballot(1, 2)),
+        cluster.placed(1, ballot(2, 3)),
+    );
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, std::slice::from_ref(&late));
     cluster.inject(3, 1, ballot(2, 3), ACCEPT, std::slice::from_ref(&early));
     cluster.complete_writes(1);
     cluster.restart(1);
-    assert_eq!((cluster.held(1, 1), cluster.held(1, 7)), (Some(&early), Some(&late)));
+    assert_eq!(
+        (cluster.held(1, 1), cluster.held(1, 7)),
+        (Some(&early), Some(&late))
+    );
     assert_eq!(cluster.engine(1).standing().last, Index(7));
     cluster.elect_without(1, &[3]);
     assert_eq!(cluster.held(1, 7).map(value), Some(value(&late)));

@@ -6,7 +6,11 @@ use quorate_paxos::Body;
 use crate::multi::{ACCEPT, Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, timing};
 
 fn slots(packet: &Packet) -> (u64, u64) {
-    if let Body::Accepted { first, last, .. } = packet.message.body { (first.0, last.0) } else { (0, 0) }
+    if let Body::Accepted { first, last, .. } = packet.message.body {
+        (first.0, last.0)
+    } else {
+        (0, 0)
+    }
 }
 
 /// Lamport 2001, section 3: the leader may propose in slot 4 before slot 3 is chosen. Slot 4 is chosen out of order, and applied in order.
@@ -25,11 +29,17 @@ fn slot_chosen_out_of_order_is_applied_in_order() {
     assert_eq!(accepted.iter().map(slots).collect::<Vec<_>>(), [(4, 4)]);
     assert!(cluster.engine(1).is_chosen(Index(4)));
     assert!(!cluster.engine(1).is_chosen(Index(3)));
-    assert_eq!((cluster.commit(1), cluster.member(1).applied), (2, Index(2)));
+    assert_eq!(
+        (cluster.commit(1), cluster.member(1).applied),
+        (2, Index(2))
+    );
     cluster.deliver(&third[1]);
     cluster.complete_all_writes();
     cluster.deliver_only(is_accepted);
-    assert_eq!((cluster.commit(1), cluster.member(1).applied), (4, Index(4)));
+    assert_eq!(
+        (cluster.commit(1), cluster.member(1).applied),
+        (4, Index(4))
+    );
 }
 
 /// oxia #1239, iggy #4073: the acknowledgement of the second message was also counted for the first message.
@@ -42,7 +52,10 @@ fn acknowledgement_does_not_cover_slots_below_gap() {
     cluster.complete_writes(1);
     cluster.turn_where(is_accept);
     let accepted = cluster.deliver_only(is_accepted);
-    assert!(accepted.iter().all(|packet| slots(packet) == (3, 3)), "{accepted:?}");
+    assert!(
+        accepted.iter().all(|packet| slots(packet) == (3, 3)),
+        "{accepted:?}"
+    );
     assert_eq!(cluster.commit(1), 1, "slot 2 is held by the leader alone");
     cluster.run(timing().heartbeat * 3);
     assert_eq!(cluster.commit(1), 3, "the lost entry is retransmitted");
@@ -53,11 +66,23 @@ fn acknowledgement_does_not_cover_slots_below_gap() {
 fn leader_vote_counts_only_once_durable() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
-    assert_eq!(cluster.packets.iter().filter(|packet| is_accept(packet)).count(), 2, "sent at once");
+    assert_eq!(
+        cluster
+            .packets
+            .iter()
+            .filter(|packet| is_accept(packet))
+            .count(),
+        2,
+        "sent at once"
+    );
     cluster.deliver_only(|packet| is_accept(packet) && packet.to == 2);
     cluster.complete_writes(2);
     cluster.deliver_only(is_accepted);
-    assert_eq!(cluster.commit(1), 1, "one durable vote is no quorum of three");
+    assert_eq!(
+        cluster.commit(1),
+        1,
+        "one durable vote is no quorum of three"
+    );
     cluster.complete_writes(1);
     assert_eq!(cluster.commit(1), 2);
 }
@@ -76,14 +101,28 @@ fn duplicate_and_stale_acknowledgements_do_not_count() {
         cluster.deliver(&accepted);
     }
     let own_ballot = cluster.engine(1).promised();
-    let body = Body::Accepted { first: Index(2), last: Index(2), commit: Index(0), round: ReadRound(0) };
+    let body = Body::Accepted {
+        first: Index(2),
+        last: Index(2),
+        commit: Index(0),
+        round: ReadRound(0),
+    };
     cluster.inject(3, 1, ballot(own_ballot.round - 1, 1), body, &[]);
     cluster.inject(4, 1, ballot(own_ballot.round + 1, 4), body, &[]);
     cluster.inject(9, 1, own_ballot, body, &[]);
     assert_eq!(cluster.commit(1), 1);
-    let body = Body::Accepted { first: Index(1), last: Index(9), commit: Index(0), round: ReadRound(0) };
+    let body = Body::Accepted {
+        first: Index(1),
+        last: Index(9),
+        commit: Index(0),
+        round: ReadRound(0),
+    };
     cluster.inject(5, 1, own_ballot, body, &[]);
-    assert_eq!(cluster.commit(1), 1, "an acknowledgement of unproposed slots is ignored");
+    assert_eq!(
+        cluster.commit(1),
+        1,
+        "an acknowledgement of unproposed slots is ignored"
+    );
 }
 
 /// A bug that trex fixed: a follower holds the old leader's value in a slot in which the new leader's value was chosen.
@@ -104,7 +143,8 @@ fn follower_does_not_commit_value_of_earlier_ballot() {
     assert_eq!((cluster.shape(2).as_str(), cluster.commit(2)), ("nnC", 3));
     // Node 3 missed all of that, and receives only the commit index.
     cluster.fire(2);
-    cluster.deliver_only(|packet| matches!(packet.message.body, Body::Heartbeat(_)) && packet.to == 3);
+    cluster
+        .deliver_only(|packet| matches!(packet.message.body, Body::Heartbeat(_)) && packet.to == 3);
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (1, "nC"));
     cluster.drop_all();
     cluster.run(timing().heartbeat * 4);
@@ -122,8 +162,7 @@ fn accept_for_chosen_slot_returns_commit_index() {
     cluster.inject(3, 2, ballot(9, 3), ACCEPT, &[again]);
     cluster.complete_writes(2);
     assert!(cluster.packets.iter().all(|packet| !is_accepted(packet)));
-    let is_heartbeat_response =
-        |packet: &Packet| matches!(packet.message.body, Body::Heard { commit, .. } if commit == Index(2));
+    let is_heartbeat_response = |packet: &Packet| matches!(packet.message.body, Body::Heard { commit, .. } if commit == Index(2));
     assert!(cluster.packets.iter().any(is_heartbeat_response));
     assert_eq!(cluster.held(2, 2), held.as_ref());
 }
@@ -132,7 +171,11 @@ fn accept_for_chosen_slot_returns_commit_index() {
 #[test]
 fn in_flight_frames_are_bounded_and_lost_frames_retransmitted() {
     let mut cluster = Cluster::new(3);
-    cluster.limits = FlowLimits { inflight_frames_max: 2, inflight_bytes_max: 400, frame_bytes_max: 200 };
+    cluster.limits = FlowLimits {
+        inflight_frames_max: 2,
+        inflight_bytes_max: 400,
+        frame_bytes_max: 200,
+    };
     cluster.ids().into_iter().for_each(|id| cluster.restart(id));
     cluster.elect(1);
     cluster.propose_many(1, 20);
@@ -152,8 +195,14 @@ fn earlier_proposals_become_unknown_once_barrier_is_chosen() {
     let proposal = cluster.propose(1);
     cluster.drop_all();
     cluster.propose(3);
-    assert_eq!(cluster.member(3).proposals[0].1, Outcome::Refused(Refusal::NotLeader));
-    assert_eq!(cluster.member(1).proposals, [(proposal, Outcome::Accepted(ballot(1, 1)))]);
+    assert_eq!(
+        cluster.member(3).proposals[0].1,
+        Outcome::Refused(Refusal::NotLeader)
+    );
+    assert_eq!(
+        cluster.member(1).proposals,
+        [(proposal, Outcome::Accepted(ballot(1, 1)))]
+    );
     cluster.elect_without(2, &[1]);
     cluster.run(timing().heartbeat * 3);
     assert_eq!(cluster.role(1), Role::Follower);

@@ -13,7 +13,9 @@ fn default_config() -> MultiPaxosConfig {
 
 /// Returns a configuration with these quorum sizes and a window of 16 slots.
 fn flexible(promises: usize, acceptances: usize) -> MultiPaxosConfig {
-    default_config().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
+    default_config()
+        .phase_1_quorum(Some(promises))
+        .phase_2_quorum(Some(acceptances))
 }
 
 fn cluster_of_five(options: MultiPaxosConfig) -> Cluster {
@@ -22,7 +24,10 @@ fn cluster_of_five(options: MultiPaxosConfig) -> Cluster {
 
 /// Returns the error with which member `id` fails to restart under `options`.
 fn restart_error(cluster: &Cluster, id: u64, options: MultiPaxosConfig) -> String {
-    let started = cluster.recover(Setup { options, ..cluster.setup(id) });
+    let started = cluster.recover(Setup {
+        options,
+        ..cluster.setup(id)
+    });
     started.expect_err("recovery fails").to_string()
 }
 
@@ -31,19 +36,39 @@ fn restart_error(cluster: &Cluster, id: u64, options: MultiPaxosConfig) -> Strin
 fn member_with_different_config_does_not_vote() {
     let mut other_quorums = sizes(16);
     other_quorums.quorums.phase_1 = std::num::NonZero::new(4);
-    for (sizes, expected_setting) in
-        [(sizes(8), "window_entries_max = 8"), (other_quorums, "phase_1_quorum = 4")]
-    {
+    for (sizes, expected_setting) in [
+        (sizes(8), "window_entries_max = 8"),
+        (other_quorums, "phase_1_quorum = 4"),
+    ] {
         let mut cluster = cluster_of_five(default_config());
-        cluster.inject(2, 1, ballot(1, 2), Body::PreElect { commit: Index(0), sizes }, &[]);
-        let prepare = Body::Prepare { from: Index(1), after: Generation::ZERO, sizes };
+        cluster.inject(
+            2,
+            1,
+            ballot(1, 2),
+            Body::PreElect {
+                commit: Index(0),
+                sizes,
+            },
+            &[],
+        );
+        let prepare = Body::Prepare {
+            from: Index(1),
+            after: Generation::ZERO,
+            sizes,
+        };
         cluster.inject(2, 1, ballot(1, 2), prepare, &[]);
         cluster.complete_writes(1);
         assert!(cluster.packets.is_empty());
-        assert_eq!((cluster.engine(1).promised(), &cluster.member(1).fatal), (Generation::ZERO, &None));
+        assert_eq!(
+            (cluster.engine(1).promised(), &cluster.member(1).fatal),
+            (Generation::ZERO, &None)
+        );
         cluster.inject(2, 1, ballot(1, 2), Body::Heartbeat(leader_info(sizes)), &[]);
         let cause = cluster.member(1).fatal.clone().expect("the engine stops");
-        assert!(cause.contains(expected_setting) && cause.contains("give all members the same"), "{cause}");
+        assert!(
+            cause.contains(expected_setting) && cause.contains("give all members the same"),
+            "{cause}"
+        );
         assert_eq!(cluster.engine(1).promised(), Generation::ZERO);
     }
 }
@@ -55,10 +80,17 @@ fn restart_with_different_quorums_fails() {
     let mut cluster = cluster_of_five(flexible(4, 2));
     cluster.elect(1);
     cluster.write_without(1, 1, &[3, 4, 5]);
-    assert_eq!((cluster.commit(1), cluster.last(3)), (2, 1), "2 of 5 members have accepted the write");
+    assert_eq!(
+        (cluster.commit(1), cluster.last(3)),
+        (2, 1),
+        "2 of 5 members have accepted the write"
+    );
     for id in 1..=5 {
         let problem = restart_error(&cluster, id, flexible(2, 4));
-        assert!(problem.contains("phase_1_quorum = 4, phase_2_quorum = 2"), "{problem}");
+        assert!(
+            problem.contains("phase_1_quorum = 4, phase_2_quorum = 2"),
+            "{problem}"
+        );
         assert!(problem.contains("restore the former"), "{problem}");
         assert!(
             restart_error(&cluster, id, flexible(4, 2).window_entries_max(8))
@@ -75,17 +107,33 @@ fn restart_with_persisted_window_above_limit_succeeds() {
     let mut cluster = cluster_of_five(default_config());
     cluster.elect(1);
     let mut summary = cluster.member(1).disk.durable().outline().clone();
-    let mut promise = summary.hard_state.clone().expect("the leader has persisted a promise").to_vec();
-    let at = promise.windows(8).position(|bytes| bytes == 16_u64.to_le_bytes()).expect("the window");
+    let mut promise = summary
+        .hard_state
+        .clone()
+        .expect("the leader has persisted a promise")
+        .to_vec();
+    let at = promise
+        .windows(8)
+        .position(|bytes| bytes == 16_u64.to_le_bytes())
+        .expect("the window");
     promise[at..at + 8].copy_from_slice(&LARGE.to_le_bytes());
     summary.hard_state = Some(promise.into());
     let start = |window, summary: &LogSummary| {
         let options = default_config().window_entries_max(window);
-        MultiPaxos::recover(Setup { options, ..cluster.setup(1) }, summary)
+        MultiPaxos::recover(
+            Setup {
+                options,
+                ..cluster.setup(1)
+            },
+            summary,
+        )
     };
     start(LARGE, &summary).expect("the persisted window is accepted");
     assert!(start(LARGE + 1, &summary).is_err());
-    assert!(start(LARGE, &LogSummary::default()).is_err(), "a new cluster's window is at most 1,000,000");
+    assert!(
+        start(LARGE, &LogSummary::default()).is_err(),
+        "a new cluster's window is at most 1,000,000"
+    );
 }
 
 /// 2 of 5 members were started with a phase 1 quorum of 2. They start no ballot and stop, while the other members continue. After a restart
@@ -103,7 +151,14 @@ fn minority_with_different_quorums_stops_and_majority_continues() {
     assert!((1..=5).all(|id| cluster.engine(id).promised() == Generation::ZERO));
     cluster.run(timing().election_timeout_max * 3);
     let stopped = |id: &u64| cluster.member(*id).fatal.is_some();
-    assert_eq!(cluster.ids().into_iter().filter(stopped).collect::<Vec<_>>(), [4, 5]);
+    assert_eq!(
+        cluster
+            .ids()
+            .into_iter()
+            .filter(stopped)
+            .collect::<Vec<_>>(),
+        [4, 5]
+    );
     assert!(cluster.leader().is_some_and(|leader| leader < 4));
     cluster.options_of.clear();
     [4, 5].into_iter().for_each(|id| cluster.restart(id));
@@ -120,5 +175,8 @@ fn config_without_majority_stops_member_with_error() {
     cluster.campaign(1);
     cluster.settle();
     let cause = cluster.member(2).fatal.clone().expect("the engine stops");
-    assert!(cause.contains("= 1024") && cause.contains("= 16"), "{cause}");
+    assert!(
+        cause.contains("= 1024") && cause.contains("= 16"),
+        "{cause}"
+    );
 }

@@ -22,7 +22,10 @@ fn snapshot_keeps_promise_and_higher_slots() {
     cluster.complete_writes(1);
     cluster.restart(1);
     let engine = cluster.engine(1);
-    assert_eq!((engine.promised(), cluster.commit(1), cluster.last(1)), (ballot(7, 3), 4, 9));
+    assert_eq!(
+        (engine.promised(), cluster.commit(1), cluster.last(1)),
+        (ballot(7, 3), 4, 9)
+    );
     assert_eq!(engine.accepted_at(Index(2)), None);
     assert_eq!(engine.accepted_at(Index(5)), Some(ballot(1, 2)));
     assert_eq!(engine.accepted_at(Index(9)), Some(ballot(1, 2)));
@@ -45,7 +48,10 @@ fn member_lacking_compacted_entries_gets_snapshot() {
     cluster.carry_snapshot(1, 3);
     cluster.run(timing().heartbeat * 3);
     assert_eq!((cluster.commit(3), cluster.commit(1)), (11, 11));
-    assert_eq!(cluster.member(3).restored.as_ref().map(|mark| mark.index), Some(Index(10)));
+    assert_eq!(
+        cluster.member(3).restored.as_ref().map(|mark| mark.index),
+        Some(Index(10))
+    );
 }
 
 /// An old or repeated snapshot changes nothing.
@@ -59,7 +65,10 @@ fn snapshot_below_commit_index_is_ignored() {
     assert_eq!((cluster.commit(2), cluster.shape(2).as_str()), (5, "nCCCC"));
     assert!(cluster.member(2).restored.is_none());
     cluster.write(1);
-    assert_eq!((cluster.commit(1), cluster.engine(1).accepted_at(Index(5))), (6, None));
+    assert_eq!(
+        (cluster.commit(1), cluster.engine(1).accepted_at(Index(5))),
+        (6, None)
+    );
 }
 
 /// A restart recovers the membership from the snapshot, or from a chosen entry.
@@ -72,7 +81,11 @@ fn restart_recovers_membership_from_snapshot() {
     cluster.complete_writes(1);
     cluster.restart(1);
     assert_eq!(cluster.engine(1).membership(), &membership);
-    assert_eq!(cluster.engine(1).promised(), ballot(1, 2), "installing a snapshot promises its ballot");
+    assert_eq!(
+        cluster.engine(1).promised(),
+        ballot(1, 2),
+        "installing a snapshot promises its ballot"
+    );
 }
 
 /// Delivers all messages except `TakeOver` requests, and returns those requests.
@@ -99,8 +112,9 @@ fn leader_installing_snapshot_of_higher_ballot_steps_down() {
     cluster.drop_all();
     cluster.campaign(1);
     cluster.deliver_only(|packet| matches!(packet.message.body, Body::PreElect { .. }));
-    cluster
-        .deliver_only(|packet| matches!(packet.message.body, Body::PreElectAck { .. }) && packet.from == 4);
+    cluster.deliver_only(|packet| {
+        matches!(packet.message.body, Body::PreElectAck { .. }) && packet.from == 4
+    });
     let request = cluster
         .packets
         .iter()
@@ -131,6 +145,9 @@ fn leader_installing_snapshot_of_higher_ballot_steps_down() {
     cluster.settle_without(&[1, 2]);
     cluster.deliver(&request);
     cluster.carry_snapshot(4, 1);
-    assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Follower, cluster.commit(4)));
+    assert_eq!(
+        (cluster.role(1), cluster.commit(1)),
+        (Role::Follower, cluster.commit(4))
+    );
     cluster.settle_where(|from, to| from + to == 3);
 }

@@ -16,7 +16,12 @@ fn follower_after_transfer_catches_up_without_heartbeat() {
             cluster.propose(1);
             let to_second = |packet: &Packet| packet.to == 2;
             if !holds_entry {
-                assert_eq!(cluster.take(|packet| is_accept(packet) && to_second(packet)).len(), 1);
+                assert_eq!(
+                    cluster
+                        .take(|packet| is_accept(packet) && to_second(packet))
+                        .len(),
+                    1
+                );
             }
             for _ in 0..rounds {
                 cluster.turn();
@@ -26,7 +31,11 @@ fn follower_after_transfer_catches_up_without_heartbeat() {
             cluster.settle();
             assert_eq!(cluster.leader(), Some(3));
             let known = [1, 2, 3].map(|id| cluster.commit(id));
-            assert_eq!(known, [cluster.last(3); 3], "{rounds} rounds, holds the entry: {holds_entry}");
+            assert_eq!(
+                known,
+                [cluster.last(3); 3],
+                "{rounds} rounds, holds the entry: {holds_entry}"
+            );
         }
     }
 }
@@ -37,7 +46,11 @@ fn transfer_without_responsive_follower_is_rejected() {
     let mut cluster = Cluster::led(3);
     cluster.wait_long();
     let transfer = cluster.transfer(1, None);
-    assert!(cluster.refusal(1, transfer).contains("no other voter that could lead"));
+    assert!(
+        cluster
+            .refusal(1, transfer)
+            .contains("no other voter that could lead")
+    );
 }
 
 /// A late or repeated request has an old ballot, and is ignored.
@@ -46,7 +59,10 @@ fn late_take_over_request_is_ignored() {
     let mut cluster = Cluster::led(3);
     cluster.transfer(1, Some(3));
     let requests = cluster.take(is_take_over);
-    cluster.run_without(timing().election_timeout_min + Duration::from_millis(20), &[3]);
+    cluster.run_without(
+        timing().election_timeout_min + Duration::from_millis(20),
+        &[3],
+    );
     cluster.transfer(1, Some(2));
     cluster.settle();
     assert_eq!((cluster.leader(), cluster.round(2)), (Some(2), 2));
@@ -69,7 +85,11 @@ fn transfer_request_gets_response_after_failed_ballot() {
     cluster.begin_ballot(3);
     cluster.settle();
     assert_eq!(cluster.leader(), Some(3));
-    assert!(cluster.refusal(1, transfer).contains("another member was elected"));
+    assert!(
+        cluster
+            .refusal(1, transfer)
+            .contains("another member was elected")
+    );
 }
 
 #[test]
@@ -87,7 +107,11 @@ fn change_during_transfer_is_rejected() {
     cluster.run(timing().heartbeat * 4);
     let transfer = cluster.transfer(1, Some(2));
     let change = cluster.change(1, &[1, 3], &[]);
-    assert!(cluster.refusal(1, change).contains("transferring leadership"));
+    assert!(
+        cluster
+            .refusal(1, change)
+            .contains("transferring leadership")
+    );
     cluster.settle();
     assert!(cluster.is_completed(1, transfer));
 }

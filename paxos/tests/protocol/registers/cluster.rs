@@ -60,16 +60,32 @@ impl Cluster {
     }
 
     pub(crate) fn not_bootstrapped(count: usize, seed: u64) -> Self {
-        let member =
-            |id| Member::new(id, count, StoreId(id as u128 + 1), Timeouts::default(), seed_of(id, 1));
+        let member = |id| {
+            Member::new(
+                id,
+                count,
+                StoreId(id as u128 + 1),
+                Timeouts::default(),
+                seed_of(id, 1),
+            )
+        };
         let (members, incarnations) = ((0..count).map(member).collect(), vec![1; count]);
-        Self { members, incarnations, packets: Vec::new(), history: Vec::new(), clock: 0, rng_state: seed }
+        Self {
+            members,
+            incarnations,
+            packets: Vec::new(),
+            history: Vec::new(),
+            clock: 0,
+            rng_state: seed,
+        }
     }
 
     /// Returns a pseudo-random number in `0..below`.
     pub(crate) fn roll(&mut self, below: u64) -> u64 {
-        self.rng_state =
-            self.rng_state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        self.rng_state = self
+            .rng_state
+            .wrapping_mul(6_364_136_223_846_793_005)
+            .wrapping_add(1_442_695_040_888_963_407);
         (self.rng_state >> 33) % below
     }
 
@@ -86,7 +102,10 @@ impl Cluster {
         let incarnation = self.incarnations[node];
         self.clock += 1;
         let at = self.clock;
-        let again = self.history.iter().any(|operation| operation.change_id == change_id);
+        let again = self
+            .history
+            .iter()
+            .any(|operation| operation.change_id == change_id);
         self.history.push(Operation {
             key: key.clone(),
             change_id,
@@ -98,8 +117,15 @@ impl Cluster {
         });
         let member = &mut self.members[node];
         let id = RequestId(request as u64);
-        let submitted = register::Request { request: id, id: change_id, again, change };
-        member.core.request(member.now, key, submitted, &mut member.effects);
+        let submitted = register::Request {
+            request: id,
+            id: change_id,
+            again,
+            change,
+        };
+        member
+            .core
+            .request(member.now, key, submitted, &mut member.effects);
         self.execute_effects(node);
         request
     }
@@ -143,16 +169,19 @@ impl Cluster {
 
     /// Returns true if a packet in flight matches the predicate.
     pub(crate) fn is_in_flight(&self, matches: impl Fn(&Body) -> bool) -> bool {
-        self.packets.iter().any(|packet| matches(&packet.message.body))
+        self.packets
+            .iter()
+            .any(|packet| matches(&packet.message.body))
     }
 
     /// Returns true if every member can vote, and still could after a crash.
     pub(crate) fn can_all_vote(&self) -> bool {
-        let is_written =
-            |(_, batch): &(WriteSeq, Batch)| !batch.ops().iter().any(|op| matches!(op, Op::HardState(_)));
-        self.members
-            .iter()
-            .all(|member| member.core.non_voting_reason().is_none() && member.pending.iter().all(is_written))
+        let is_written = |(_, batch): &(WriteSeq, Batch)| {
+            !batch.ops().iter().any(|op| matches!(op, Op::HardState(_)))
+        };
+        self.members.iter().all(|member| {
+            member.core.non_voting_reason().is_none() && member.pending.iter().all(is_written)
+        })
     }
 
     /// Restarts a member under the same node id with a new, empty disk.
@@ -163,13 +192,23 @@ impl Cluster {
         self.crash(node);
     }
 
-    pub(crate) fn deliver(&mut self, Packet { from, to, message, store }: &Packet) {
+    pub(crate) fn deliver(
+        &mut self,
+        Packet {
+            from,
+            to,
+            message,
+            store,
+        }: &Packet,
+    ) {
         let mut bytes = bytes::BytesMut::new();
         message.encode(&mut bytes);
         let message = Message::decode(bytes.freeze()).expect("an encoded message decodes");
         let node = to.0 as usize - 1;
         let member = &mut self.members[node];
-        member.core.message(member.now, (*from, *store), message, &mut member.effects);
+        member
+            .core
+            .message(member.now, (*from, *store), message, &mut member.effects);
         self.execute_effects(node);
     }
 
@@ -187,7 +226,8 @@ impl Cluster {
     pub(crate) fn run(&mut self) {
         self.run_until(|cluster| {
             let is_open = |operation: &Operation| {
-                operation.ended.is_none() && operation.incarnation == cluster.incarnations[operation.node]
+                operation.ended.is_none()
+                    && operation.incarnation == cluster.incarnations[operation.node]
             };
             !cluster.history.iter().any(is_open)
         });
@@ -260,22 +300,27 @@ impl Cluster {
         let mut completed: BTreeMap<&Bytes, Vec<(&Operation, u64, &Answer)>> = BTreeMap::new();
         for operation in &self.history {
             if let Some((ended, RequestOutcome::Done(response))) = &operation.ended {
-                completed.entry(&operation.key).or_default().push((operation, *ended, response));
+                completed
+                    .entry(&operation.key)
+                    .or_default()
+                    .push((operation, *ended, response));
             }
         }
         for completed in completed.values() {
             let (mut change_by_version, mut values) = (BTreeMap::new(), BTreeMap::new());
             for (operation, ended, response) in completed {
                 if response.changed {
-                    let change_id_of_version =
-                        change_by_version.entry(response.version).or_insert(operation.change_id);
+                    let change_id_of_version = change_by_version
+                        .entry(response.version)
+                        .or_insert(operation.change_id);
                     assert_eq!(
                         *change_id_of_version, operation.change_id,
                         "two changes made version {}",
                         response.version
                     );
-                    let repeated =
-                        |(other, ..): &&(&Operation, u64, &Answer)| other.change_id == operation.change_id;
+                    let repeated = |(other, ..): &&(&Operation, u64, &Answer)| {
+                        other.change_id == operation.change_id
+                    };
                     for (_, _, again) in completed.iter().filter(repeated) {
                         assert!(
                             !again.changed || again.version == response.version,
@@ -284,9 +329,15 @@ impl Cluster {
                     }
                 } else {
                     let value = values.entry(response.version).or_insert(&response.value);
-                    assert_eq!(*value, &response.value, "version {} is two values", response.version);
+                    assert_eq!(
+                        *value, &response.value,
+                        "version {} is two values",
+                        response.version
+                    );
                 }
-                for (later, _, later_response) in completed.iter().filter(|(later, ..)| later.at > *ended) {
+                for (later, _, later_response) in
+                    completed.iter().filter(|(later, ..)| later.at > *ended)
+                {
                     // The response to a retry has the version of the earlier attempt.
                     let earlier = |operation: &Operation| {
                         operation.change_id == later.change_id && operation.at < later.at
@@ -294,7 +345,8 @@ impl Cluster {
                     let repeats = self.history.iter().any(earlier);
                     assert!(
                         repeats
-                            || later_response.version >= response.version + u64::from(later_response.changed),
+                            || later_response.version
+                                >= response.version + u64::from(later_response.changed),
                         "{later:?} returned {later_response:?} after {operation:?} returned {response:?}"
                     );
                 }

@@ -25,7 +25,10 @@ fn majority_with_wiped_member_does_not_lose_value() {
         cluster.submit(1, "a", 3, Change::Init(Bytes::from_static(b"another"))),
     );
     cluster.run_without(1);
-    assert_eq!((&cluster.history[read].ended, &cluster.history[put].ended), (&None, &None));
+    assert_eq!(
+        (&cluster.history[read].ended, &cluster.history[put].ended),
+        (&None, &None)
+    );
     cluster.run();
     assert_eq!(cluster.response(read).value, Some(value));
     cluster.check();
@@ -38,8 +41,14 @@ fn request_before_bootstrap_waits_for_all_members() {
     let early = cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"early")));
     cluster.run_without(3);
     assert_eq!(cluster.history[early].ended, None);
-    let reason = cluster.members[0].core.non_voting_reason().expect("node 3 is missing");
-    assert!(reason.ends_with("node 3 has not answered; start it"), "{reason}");
+    let reason = cluster.members[0]
+        .core
+        .non_voting_reason()
+        .expect("node 3 is missing");
+    assert!(
+        reason.ends_with("node 3 has not answered; start it"),
+        "{reason}"
+    );
     cluster.wipe(1);
     cluster.run();
     assert_eq!(cluster.response(early).version, 1);
@@ -51,12 +60,23 @@ fn member_on_replaced_disk_reports_reason() {
     let mut cluster = Cluster::new(3, 1);
     cluster.execute(0, "a", 1, Change::Put(Bytes::from_static(b"old")));
     (0..3).for_each(|node| cluster.complete_write(node));
-    let old = (cluster.members[1].disk.clone(), cluster.members[1].summary.clone());
+    let old = (
+        cluster.members[1].disk.clone(),
+        cluster.members[1].summary.clone(),
+    );
     cluster.wipe(1);
     cluster.run_until(Cluster::can_all_vote);
-    let warnings =
-        cluster.members.iter_mut().flat_map(|member| member.core.take_warnings()).collect::<Vec<_>>();
-    assert!(warnings.iter().any(|warning| warning.starts_with("node 2 has lost its disk")), "{warnings:?}");
+    let warnings = cluster
+        .members
+        .iter_mut()
+        .flat_map(|member| member.core.take_warnings())
+        .collect::<Vec<_>>();
+    assert!(
+        warnings
+            .iter()
+            .any(|warning| warning.starts_with("node 2 has lost its disk")),
+        "{warnings:?}"
+    );
     let newer = cluster.submit(1, "a", 2, Change::Put(Bytes::from_static(b"new")));
     cluster.run_without(3);
     assert_eq!(cluster.response(newer).version, 2);
@@ -69,10 +89,16 @@ fn member_on_replaced_disk_reports_reason() {
     let other = cluster.submit(2, "a", 4, Change::Read);
     cluster.run();
     assert!(
-        cluster.history[read].ended.as_ref().is_some_and(|(_, outcome)| *outcome == RequestOutcome::NotDone)
+        cluster.history[read]
+            .ended
+            .as_ref()
+            .is_some_and(|(_, outcome)| *outcome == RequestOutcome::NotDone)
     );
     assert_eq!(cluster.response(other).version, 2);
-    let reason = cluster.members[1].core.non_voting_reason().expect("the disk was replaced");
+    let reason = cluster.members[1]
+        .core
+        .non_voting_reason()
+        .expect("the disk was replaced");
     assert!(reason.contains("its messages are rejected"), "{reason}");
 }
 
@@ -112,22 +138,48 @@ fn two_disks_claiming_one_node_admit_only_one() {
     let mut cluster = Cluster::new(3, 1);
     let mut submit = |store, number| {
         let ballot = Generation::new(number, NodeId(2));
-        let message = Message { key: Bytes::new(), ballot, body: Body::Return };
+        let message = Message {
+            key: Bytes::new(),
+            ballot,
+            body: Body::Return,
+        };
         cluster.packets.clear();
-        cluster.deliver(&Packet { from: NodeId(2), to: NodeId(1), message, store: StoreId(store) });
+        cluster.deliver(&Packet {
+            from: NodeId(2),
+            to: NodeId(1),
+            message,
+            store: StoreId(store),
+        });
         cluster.complete_write(0);
-        cluster.packets.last().map(|packet| packet.message.body.clone()).expect("a response is sent")
+        cluster
+            .packets
+            .last()
+            .map(|packet| packet.message.body.clone())
+            .expect("a response is sent")
     };
     let supply = |store| {
         let keepers = vec![(NodeId(1), StoreId(1)), (NodeId(3), StoreId(3))];
-        Body::Supply { asked: StoreId(store), keepers, cells: Vec::new() }
+        Body::Supply {
+            asked: StoreId(store),
+            keepers,
+            cells: Vec::new(),
+        }
     };
     assert_eq!(submit(70, 1), supply(70));
-    assert_eq!(submit(80, 1), Body::KnownBy { asked: StoreId(80), known: StoreId(70) });
+    assert_eq!(
+        submit(80, 1),
+        Body::KnownBy {
+            asked: StoreId(80),
+            known: StoreId(70)
+        }
+    );
     assert_eq!(submit(80, 2), supply(80));
     assert_eq!(
         submit(70, 1),
-        Body::KnownBy { asked: StoreId(70), known: StoreId(80) },
+        Body::KnownBy {
+            asked: StoreId(70),
+            known: StoreId(80)
+        },
         "the first disk learns that it was replaced"
     );
 }
@@ -138,10 +190,12 @@ fn two_disks_claiming_one_node_admit_only_one() {
 #[test]
 fn member_recording_new_disk_restarts_attempts() {
     let mut cluster = Cluster::new(5, 1);
-    let among = |ids: &'static [u64]| move |from, to, _: &Body| ids.contains(&from) && ids.contains(&to);
+    let among =
+        |ids: &'static [u64]| move |from, to, _: &Body| ids.contains(&from) && ids.contains(&to);
     cluster.submit(0, "a", 1, Change::Put(Bytes::from_static(b"half")));
-    cluster
-        .run_where(among(&[1, 2, 5]), |cluster| cluster.is_in_flight(|body| matches!(body, Body::Accept(_))));
+    cluster.run_where(among(&[1, 2, 5]), |cluster| {
+        cluster.is_in_flight(|body| matches!(body, Body::Accept(_)))
+    });
     cluster.packets.retain(|packet| packet.to.0 == 2);
     let accept = cluster.packets.remove(0);
     cluster.deliver(&accept);
@@ -149,22 +203,37 @@ fn member_recording_new_disk_restarts_attempts() {
     cluster.packets.clear();
 
     let competing = cluster.submit(3, "a", 2, Change::Put(Bytes::from_static(b"rival")));
-    cluster
-        .run_where(among(&[3, 4]), |cluster| cluster.is_in_flight(|body| matches!(body, Body::Promise(_))));
+    cluster.run_where(among(&[3, 4]), |cluster| {
+        cluster.is_in_flight(|body| matches!(body, Body::Promise(_)))
+    });
     let promise = cluster.packets.remove(0);
     cluster.deliver(&promise);
     cluster.wipe(2);
     let is_admission_message = |body: &Body| {
         use Body::{Introduce, KnownBy, New, Return, Supply};
-        matches!(body, Introduce | New { .. } | KnownBy { .. } | Return | Supply { .. })
+        matches!(
+            body,
+            Introduce | New { .. } | KnownBy { .. } | Return | Supply { .. }
+        )
     };
-    cluster.run_where(|_, _, body| is_admission_message(body), Cluster::can_all_vote);
+    cluster.run_where(
+        |_, _, body| is_admission_message(body),
+        Cluster::can_all_vote,
+    );
 
     let read = cluster.submit(1, "a", 3, Change::Read);
-    cluster.run_where(among(&[1, 2, 3]), |cluster| cluster.history[read].ended.is_some());
+    cluster.run_where(among(&[1, 2, 3]), |cluster| {
+        cluster.history[read].ended.is_some()
+    });
     assert_eq!(cluster.response(read).version, 1);
-    cluster.run_where(among(&[3, 4, 5]), |cluster| cluster.history[competing].ended.is_some());
-    assert_eq!(cluster.response(competing).version, 2, "the change that was read is not lost");
+    cluster.run_where(among(&[3, 4, 5]), |cluster| {
+        cluster.history[competing].ended.is_some()
+    });
+    assert_eq!(
+        cluster.response(competing).version,
+        2,
+        "the change that was read is not lost"
+    );
     cluster.run();
     cluster.check();
 }
@@ -181,8 +250,9 @@ fn proposed_state_survives_crash_of_proposer() {
         (0..3).for_each(|node| cluster.complete_write(node));
         if !cluster.is_in_flight(is_accept) {
             let packets = std::mem::take(&mut cluster.packets);
-            let without_node_1 =
-                packets.iter().filter(|packet| packet.from != NodeId(1) && packet.to != NodeId(1));
+            let without_node_1 = packets
+                .iter()
+                .filter(|packet| packet.from != NodeId(1) && packet.to != NodeId(1));
             without_node_1.for_each(|packet| cluster.deliver(packet));
         }
     }
@@ -209,7 +279,12 @@ fn state_transfer_is_sent_in_bounded_messages() {
             ballot: Generation::new(1, NodeId(2)),
             body: Body::Accept(State::default()),
         };
-        cluster.deliver(&Packet { from: NodeId(2), to: NodeId(1), message: cell, store: StoreId(2) });
+        cluster.deliver(&Packet {
+            from: NodeId(2),
+            to: NodeId(1),
+            message: cell,
+            store: StoreId(2),
+        });
     }
     cluster.wipe(2);
     let mut longest = 0;
@@ -225,10 +300,16 @@ fn state_transfer_is_sent_in_bounded_messages() {
             cluster.pass(node, Duration::from_millis(1));
         }
     }
-    assert!((100_000..300_000).contains(&longest), "{longest} bytes in one message");
     assert!(
-        (0..9000).all(|number: u64| cluster.members[2].core.cell(number.to_string().as_bytes()).is_some())
+        (100_000..300_000).contains(&longest),
+        "{longest} bytes in one message"
     );
+    assert!((0..9000).all(|number: u64| {
+        cluster.members[2]
+            .core
+            .cell(number.to_string().as_bytes())
+            .is_some()
+    }));
 }
 
 /// Node 3 loses its disk during the bootstrap, and a response from the old disk arrives late. No member is excluded.
@@ -243,19 +324,28 @@ fn disk_lost_during_bootstrap_excludes_no_member() {
             cluster
                 .packets
                 .iter()
-                .find(|packet| is_bootstrap_response(packet.from.0, packet.to.0, &packet.message.body))
+                .find(|packet| {
+                    is_bootstrap_response(packet.from.0, packet.to.0, &packet.message.body)
+                })
                 .cloned()
         };
         cluster.run_until(|cluster| find(cluster).is_some());
         let late = find(&cluster).expect("the response is in flight");
         cluster.packets.clear();
         cluster.wipe(2);
-        let has_waited = |cluster: &Cluster| cluster.members[2].now > Time::ZERO + Duration::from_millis(250);
-        cluster.run_where(|from, to, body| !is_bootstrap_response(from, to, body), has_waited);
+        let has_waited =
+            |cluster: &Cluster| cluster.members[2].now > Time::ZERO + Duration::from_millis(250);
+        cluster.run_where(
+            |from, to, body| !is_bootstrap_response(from, to, body),
+            has_waited,
+        );
         cluster.deliver(&late);
         cluster.run_until(Cluster::can_all_vote);
         cluster.execute(0, "a", 1, Change::Put(Bytes::from_static(b"x")));
         let read = cluster.execute(2, "a", 2, Change::Read);
-        assert_eq!((read.version, cluster.members[2].core.non_voting_reason()), (1, None));
+        assert_eq!(
+            (read.version, cluster.members[2].core.non_voting_reason()),
+            (1, None)
+        );
     }
 }

@@ -57,7 +57,10 @@ fn random_schedules_keep_registers_linearizable() {
                     cluster.submit(node, key, number + 1, change);
                 }
                 // Lose a disk only after the previous loss is repaired. With two lost disks, no member may hold the value.
-                _ if cluster.members.len() > 1 && cluster.roll(3) == 0 && cluster.can_all_vote() => {
+                _ if cluster.members.len() > 1
+                    && cluster.roll(3) == 0
+                    && cluster.can_all_vote() =>
+                {
                     cluster.wipe(node);
                     wiped += 1;
                 }
@@ -71,19 +74,37 @@ fn random_schedules_keep_registers_linearizable() {
             .iter()
             .filter(|operation| operation.change != Change::Read)
             .filter(|operation| {
-                !matches!(&operation.ended, Some((_, RequestOutcome::Done(_) | RequestOutcome::NotDone)))
+                !matches!(
+                    &operation.ended,
+                    Some((_, RequestOutcome::Done(_) | RequestOutcome::NotDone))
+                )
             })
             .cloned()
             .collect();
         unknown += lost.len();
         for operation in lost.iter().rev().take(4) {
             let key = if operation.key == "a" { "a" } else { "b" };
-            let again = cluster.submit(operation.node, key, operation.change_id.0, operation.change.clone());
+            let again = cluster.submit(
+                operation.node,
+                key,
+                operation.change_id.0,
+                operation.change.clone(),
+            );
             cluster.run();
-            let ended = cluster.history[again].ended.as_ref().map(|(_, outcome)| outcome);
-            assert!(matches!(ended, Some(RequestOutcome::Done(_) | RequestOutcome::Forgotten)), "{ended:?}");
-            resolved +=
-                usize::from(matches!(ended, Some(RequestOutcome::Done(response)) if response.changed));
+            let ended = cluster.history[again]
+                .ended
+                .as_ref()
+                .map(|(_, outcome)| outcome);
+            assert!(
+                matches!(
+                    ended,
+                    Some(RequestOutcome::Done(_) | RequestOutcome::Forgotten)
+                ),
+                "{ended:?}"
+            );
+            resolved += usize::from(
+                matches!(ended, Some(RequestOutcome::Done(response)) if response.changed),
+            );
         }
         cluster.check();
         completed += cluster
@@ -113,9 +134,14 @@ fn write_once_register_with_competing_writers_has_one_value() {
         cluster.run();
         let responses = requests.map(|request| cluster.response(request).clone());
         assert!(
-            responses.iter().all(|response| response.value == responses[0].value && response.version == 1)
+            responses
+                .iter()
+                .all(|response| response.value == responses[0].value && response.version == 1)
         );
-        assert_eq!(responses.iter().filter(|response| response.changed).count(), 1);
+        assert_eq!(
+            responses.iter().filter(|response| response.changed).count(),
+            1
+        );
     }
 }
 
@@ -134,13 +160,20 @@ fn read_of_partially_accepted_state_finishes_write() {
     let mut cluster = partially_accepted();
     let unseen = cluster.submit(1, "a", 2, Change::Read);
     cluster.run_without(1);
-    assert_eq!(cluster.response(unseen).version, 0, "members 2 and 3 have not accepted the change");
+    assert_eq!(
+        cluster.response(unseen).version,
+        0,
+        "members 2 and 3 have not accepted the change"
+    );
     // Now read at nodes 1 and 2. Node 1 holds the unfinished write.
     let seen = cluster.submit(1, "a", 3, Change::Read);
     cluster.run_without(3);
     let later = cluster.submit(2, "a", 4, Change::Read);
     cluster.run();
-    assert_eq!(cluster.response(seen).version, cluster.response(later).version);
+    assert_eq!(
+        cluster.response(seen).version,
+        cluster.response(later).version
+    );
     cluster.check();
 }
 
@@ -149,15 +182,28 @@ fn read_of_partially_accepted_state_finishes_write() {
 fn failed_condition_on_partially_accepted_state_finishes_write() {
     let mut cluster = partially_accepted();
     cluster.crash(0);
-    let change = Change::CompareAndSet { version: 0, value: Bytes::from_static(b"mine") };
+    let change = Change::CompareAndSet {
+        version: 0,
+        value: Bytes::from_static(b"mine"),
+    };
     let failed = cluster.submit(1, "a", 2, change.clone());
     cluster.run_without(3);
-    let partial = Answer { changed: false, version: 1, value: Some(Bytes::from_static(b"half")) };
+    let partial = Answer {
+        changed: false,
+        version: 1,
+        value: Some(Bytes::from_static(b"half")),
+    };
     assert_eq!(*cluster.response(failed), partial);
     // A later request, without node 1, gets the same response.
-    let (again, read) = (cluster.submit(2, "a", 3, change), cluster.submit(2, "a", 4, Change::Read));
+    let (again, read) = (
+        cluster.submit(2, "a", 3, change),
+        cluster.submit(2, "a", 4, Change::Read),
+    );
     cluster.run_without(1);
-    assert_eq!((cluster.response(again), cluster.response(read)), (&partial, &partial));
+    assert_eq!(
+        (cluster.response(again), cluster.response(read)),
+        (&partial, &partial)
+    );
     cluster.check();
 }
 
@@ -166,11 +212,31 @@ fn failed_condition_on_partially_accepted_state_finishes_write() {
 fn retried_change_takes_effect_once() {
     let mut cluster = Cluster::new(3, 1);
     let value = |text: &'static str| Bytes::from_static(text.as_bytes());
-    let first = cluster.execute(0, "a", 1, Change::CompareAndSet { version: 0, value: value("mine") });
+    let first = cluster.execute(
+        0,
+        "a",
+        1,
+        Change::CompareAndSet {
+            version: 0,
+            value: value("mine"),
+        },
+    );
     cluster.execute(1, "a", 2, Change::Put(value("theirs")));
-    let again = cluster.execute(2, "a", 1, Change::CompareAndSet { version: 0, value: value("mine") });
+    let again = cluster.execute(
+        2,
+        "a",
+        1,
+        Change::CompareAndSet {
+            version: 0,
+            value: value("mine"),
+        },
+    );
     assert_eq!((first.version, again.version, again.changed), (1, 1, true));
-    assert_eq!(again.value, Some(value("theirs")), "the response has the current value");
+    assert_eq!(
+        again.value,
+        Some(value("theirs")),
+        "the response has the current value"
+    );
 }
 
 /// The journal is compacted when most of it is obsolete, and recovers the same state afterwards.
@@ -178,10 +244,19 @@ fn retried_change_takes_effect_once() {
 fn journal_with_obsolete_entries_is_compacted() {
     let mut cluster = Cluster::new(1, 1);
     for number in 0..6000_u128 {
-        cluster.execute(0, "a", number + 1, Change::Put(Bytes::from(number.to_string())));
+        cluster.execute(
+            0,
+            "a",
+            number + 1,
+            Change::Put(Bytes::from(number.to_string())),
+        );
     }
     cluster.complete_write(0);
-    assert!(cluster.members[0].disk.len() < 5000, "{} records", cluster.members[0].disk.len());
+    assert!(
+        cluster.members[0].disk.len() < 5000,
+        "{} records",
+        cluster.members[0].disk.len()
+    );
     cluster.crash(0);
     assert_eq!(cluster.execute(0, "a", 9999, Change::Read).version, 6000);
 }
@@ -194,9 +269,22 @@ fn journal_compaction_writes_bounded_batches() {
         let ballot = Generation::new(version, NodeId(2));
         let mut state = State::default();
         (state.version, state.value) = (version, Some(value));
-        let message = Message { key: key.to_string().into(), ballot, body: Body::Accept(state) };
-        cluster.deliver(&Packet { from: NodeId(2), to: NodeId(1), message, store: StoreId(2) });
-        let bytes = cluster.members[0].pending.iter().map(|(_, batch)| batch.entry_bytes()).max();
+        let message = Message {
+            key: key.to_string().into(),
+            ballot,
+            body: Body::Accept(state),
+        };
+        cluster.deliver(&Packet {
+            from: NodeId(2),
+            to: NodeId(1),
+            message,
+            store: StoreId(2),
+        });
+        let bytes = cluster.members[0]
+            .pending
+            .iter()
+            .map(|(_, batch)| batch.entry_bytes())
+            .max();
         cluster.complete_write(0);
         bytes.unwrap_or_default()
     };
@@ -204,16 +292,27 @@ fn journal_compaction_writes_bounded_batches() {
     for key in 0..500 {
         put(&mut cluster, key, 1, long.clone());
     }
-    let longest = (2..6000).map(|version| put(&mut cluster, 499, version, Bytes::new())).max();
-    assert!((500_000..1_100_000).contains(&longest.expect("there were writes")), "{longest:?} bytes at once");
+    let longest = (2..6000)
+        .map(|version| put(&mut cluster, 499, version, Bytes::new()))
+        .max();
+    assert!(
+        (500_000..1_100_000).contains(&longest.expect("there were writes")),
+        "{longest:?} bytes at once"
+    );
     while !cluster.members[0].pending.is_empty() {
         cluster.complete_write(0);
     }
-    assert!(cluster.members[0].disk.len() < 5500, "{} records", cluster.members[0].disk.len());
+    assert!(
+        cluster.members[0].disk.len() < 5500,
+        "{} records",
+        cluster.members[0].disk.len()
+    );
     cluster.crash(0);
     for key in 0..500_u64 {
-        let (_, accepted) =
-            cluster.members[0].core.cell(key.to_string().as_bytes()).expect("the key was written");
+        let (_, accepted) = cluster.members[0]
+            .core
+            .cell(key.to_string().as_bytes())
+            .expect("the key was written");
         let version = accepted.map(|accepted| accepted.state.version);
         assert_eq!(version, Some(if key == 499 { 5999 } else { 1 }));
     }
@@ -240,12 +339,20 @@ fn change_finished_by_other_member_is_recognised_by_proposer() {
     let partial = cluster.submit(0, "a", 1, Change::CompareAndSet { version: 0, value });
     accept_only_at(&mut cluster, 2);
     for number in 0..40 {
-        let competing = cluster.submit(1, "a", 100 + number, Change::Put(Bytes::from(number.to_string())));
+        let competing = cluster.submit(
+            1,
+            "a",
+            100 + number,
+            Change::Put(Bytes::from(number.to_string())),
+        );
         while cluster.history[competing].ended.is_none() {
             cluster.run_round_without(1);
         }
     }
-    assert!(cluster.history[partial].ended.is_none(), "the first request is still pending");
+    assert!(
+        cluster.history[partial].ended.is_none(),
+        "the first request is still pending"
+    );
     cluster.run();
     let response = cluster.response(partial);
     assert_eq!((response.changed, response.version), (true, 1));
@@ -256,15 +363,26 @@ fn change_finished_by_other_member_is_recognised_by_proposer() {
 #[test]
 fn late_retry_returns_forgotten() {
     let mut cluster = Cluster::new(3, 1);
-    let change = Change::CompareAndSet { version: 0, value: Bytes::from_static(b"first") };
+    let change = Change::CompareAndSet {
+        version: 0,
+        value: Bytes::from_static(b"first"),
+    };
     cluster.execute(0, "a", 1, change.clone());
     for number in 0..40 {
-        cluster.execute(number % 2, "a", 100 + number as u128, Change::Put(Bytes::from_static(b"later")));
+        cluster.execute(
+            number % 2,
+            "a",
+            100 + number as u128,
+            Change::Put(Bytes::from_static(b"later")),
+        );
     }
     let late = cluster.submit(2, "a", 1, change.clone());
     cluster.run();
     assert_eq!(
-        cluster.history[late].ended.as_ref().map(|(_, outcome)| outcome),
+        cluster.history[late]
+            .ended
+            .as_ref()
+            .map(|(_, outcome)| outcome),
         Some(&RequestOutcome::Forgotten)
     );
     let other = cluster.execute(2, "a", 2, change);
@@ -281,7 +399,9 @@ fn competing_register_members_do_not_starve() {
             let number = cluster.history.len() as u128 + 1;
             cluster.submit(node, "a", number, Change::Put(Bytes::new()))
         };
-        let mut current: Vec<usize> = (0..members).map(|node| submit(&mut cluster, node)).collect();
+        let mut current: Vec<usize> = (0..members)
+            .map(|node| submit(&mut cluster, node))
+            .collect();
         let mut successes = vec![0; members];
         for hop in 1..=20_000 {
             for packet in std::mem::take(&mut cluster.packets) {
@@ -309,7 +429,10 @@ fn competing_register_members_do_not_starve() {
 #[test]
 fn retry_without_quorum_returns_unknown() {
     let mut cluster = Cluster::new(3, 1);
-    let change = Change::CompareAndSet { version: 0, value: Bytes::from_static(b"mine") };
+    let change = Change::CompareAndSet {
+        version: 0,
+        value: Bytes::from_static(b"mine"),
+    };
     let first = cluster.submit(0, "a", 1, change.clone());
     accept_only_at(&mut cluster, 2); // 2 of 3 members have accepted, so the change took effect, but the responses are lost
     let assert_times_out = |cluster: &mut Cluster, operation: usize| {
@@ -318,7 +441,10 @@ fn retry_without_quorum_returns_unknown() {
             cluster.pass(0, Duration::from_millis(10));
             cluster.complete_write(0);
         }
-        assert!(matches!(cluster.history[operation].ended, Some((_, RequestOutcome::Unknown))));
+        assert!(matches!(
+            cluster.history[operation].ended,
+            Some((_, RequestOutcome::Unknown))
+        ));
     };
     assert_times_out(&mut cluster, first);
     let second = cluster.submit(0, "a", 1, change);

@@ -16,8 +16,24 @@ fn promise_carries_accepted_ballot_not_promised_ballot() {
     cluster.inject(3, 1, ballot(8, 3), PREPARE, &[]);
     cluster.complete_writes(1);
     let promise = cluster.take(is_promise).remove(0).message.body;
-    assert_eq!(promise, Body::Promise { slot: Index(1), accepted: ballot(7, 2), last: Index(1) });
-    cluster.inject(3, 1, ballot(8, 3), Body::Fetch { slot: Index(1), accepted: ballot(7, 2) }, &[]);
+    assert_eq!(
+        promise,
+        Body::Promise {
+            slot: Index(1),
+            accepted: ballot(7, 2),
+            last: Index(1)
+        }
+    );
+    cluster.inject(
+        3,
+        1,
+        ballot(8, 3),
+        Body::Fetch {
+            slot: Index(1),
+            accepted: ballot(7, 2),
+        },
+        &[],
+    );
     assert_eq!(cluster.packets.remove(0).entries, [entry]);
 }
 
@@ -33,7 +49,11 @@ fn prepare_for_chosen_slot_gets_no_promise() {
     assert_eq!(response, Body::Status { commit: Index(1) });
     let late = cluster.placed(1, ballot(9, 3));
     cluster.inject(3, 2, ballot(9, 3), ACCEPT, &[late]);
-    assert_eq!(cluster.engine(2).accepted_at(Index(1)), Some(promised), "a chosen slot is not overwritten");
+    assert_eq!(
+        cluster.engine(2).accepted_at(Index(1)),
+        Some(promised),
+        "a chosen slot is not overwritten"
+    );
 }
 
 /// An acceptor ignores messages whose ballot belongs to a node other than the sender, and entries that no log can hold.
@@ -47,5 +67,8 @@ fn message_with_foreign_ballot_or_invalid_entry_is_ignored() {
     let mut invalid_entry = entry;
     invalid_entry.index = Index::ZERO;
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, &[invalid_entry]);
-    assert_eq!((cluster.engine(1).promised(), cluster.last(1)), (Generation::ZERO, 0));
+    assert_eq!(
+        (cluster.engine(1).promised(), cluster.last(1)),
+        (Generation::ZERO, 0)
+    );
 }

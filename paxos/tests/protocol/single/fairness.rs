@@ -12,7 +12,11 @@ const HOP: Duration = Duration::from_micros(100);
 /// the network latency.
 fn commits_within_a_second(members: u64, hops: u32) -> BTreeMap<u64, u32> {
     let mut cluster = Cluster::connected(members);
-    let mut pending: BTreeMap<_, _> = cluster.ids().into_iter().map(|id| (id, cluster.propose(id))).collect();
+    let mut pending: BTreeMap<_, _> = cluster
+        .ids()
+        .into_iter()
+        .map(|id| (id, cluster.propose(id)))
+        .collect();
     let mut commits: BTreeMap<u64, u32> = pending.keys().map(|id| (*id, 0)).collect();
     for hop in 1..=10_000 {
         cluster.pass(HOP);
@@ -22,7 +26,11 @@ fn commits_within_a_second(members: u64, hops: u32) -> BTreeMap<u64, u32> {
         }
         for (id, proposal) in &mut pending {
             let applied = cluster.committed.range(..=cluster.member(*id).applied);
-            if applied.rev().take(10).any(|(_, entry)| entry.proposal == *proposal) {
+            if applied
+                .rev()
+                .take(10)
+                .any(|(_, entry)| entry.proposal == *proposal)
+            {
                 *commits.entry(*id).or_default() += 1;
                 *proposal = cluster.propose(*id);
             }
@@ -39,7 +47,13 @@ fn competing_proposers_do_not_starve() {
     for (members, hops) in [(2, 3), (3, 3), (2, 50), (3, 50), (5, 50)] {
         let commits = commits_within_a_second(members, hops);
         let fair = commits.values().sum::<u32>() / commits.len() as u32;
-        assert!(commits.values().all(|count| *count >= fair / 4), "writes of {hops} hops: {commits:?}");
-        assert!(fair * commits.len() as u32 >= 3000 / hops, "writes of {hops} hops: {commits:?}");
+        assert!(
+            commits.values().all(|count| *count >= fair / 4),
+            "writes of {hops} hops: {commits:?}"
+        );
+        assert!(
+            fair * commits.len() as u32 >= 3000 / hops,
+            "writes of {hops} hops: {commits:?}"
+        );
     }
 }

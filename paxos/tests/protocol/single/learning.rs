@@ -46,13 +46,28 @@ fn restarted_member_catches_up_in_bounded_frames() {
 fn announcement_does_not_commit_value_of_earlier_ballot() {
     let mut cluster = Cluster::new(3);
     let old = cluster.placed(1, ballot(1, 2));
-    cluster.inject(2, 1, ballot(1, 2), Body::Accept { won: Won::default() }, &[old]);
+    cluster.inject(
+        2,
+        1,
+        ballot(1, 2),
+        Body::Accept {
+            won: Won::default(),
+        },
+        &[old],
+    );
     cluster.complete_writes(1);
-    let won = Won { first: Index(1), last: Index(1) };
+    let won = Won {
+        first: Index(1),
+        last: Index(1),
+    };
     cluster.inject(3, 1, ballot(2, 3), Body::Chosen { won }, &[]);
     assert_eq!(cluster.commit(1), 0);
     cluster.inject(3, 1, ballot(1, 2), Body::Chosen { won }, &[]);
-    assert_eq!(cluster.commit(1), 0, "a message in another member's name does not count");
+    assert_eq!(
+        cluster.commit(1),
+        0,
+        "a message in another member's name does not count"
+    );
     cluster.inject(2, 1, ballot(1, 2), Body::Chosen { won }, &[]);
     assert_eq!(cluster.commit(1), 1);
 }
@@ -78,7 +93,11 @@ fn lost_announcement_is_covered_by_next_accept() {
     }
     cluster.propose(1);
     cluster.deliver_only(is_accept);
-    assert_eq!(cluster.commit(3), 3, "the next `Accept` carries the announcement");
+    assert_eq!(
+        cluster.commit(3),
+        3,
+        "the next `Accept` carries the announcement"
+    );
     assert!(!cluster.packets.iter().any(is_learn));
 }
 
@@ -98,9 +117,17 @@ fn own_value_after_snapshot_is_not_proposed_again() {
     cluster.run(timing().heartbeat * 3);
     assert!(cluster.member(1).snapshots_needed.contains(&3));
     cluster.carry_snapshot(1, 3);
-    assert_eq!((cluster.commit(3), cluster.engine(3).takes_proposals()), (5, true));
+    assert_eq!(
+        (cluster.commit(3), cluster.engine(3).takes_proposals()),
+        (5, true)
+    );
     cluster.run(timing().election_timeout_max * 2);
-    assert!(cluster.committed.values().all(|entry| entry.proposal != own_proposal));
+    assert!(
+        cluster
+            .committed
+            .values()
+            .all(|entry| entry.proposal != own_proposal)
+    );
 }
 
 /// TigerBeetle PR #364 truncated a suffix that may have been chosen. A snapshot replaces only the slots that it covers.
@@ -113,11 +140,26 @@ fn snapshot_keeps_values_accepted_above_its_index() {
     cluster.snapshot(1, 0);
     cluster.complete_writes(1);
     let above = cluster.placed(5, ballot(7, 2));
-    cluster.inject(2, 3, ballot(7, 2), Body::Accept { won: Won::default() }, &[above]);
+    cluster.inject(
+        2,
+        3,
+        ballot(7, 2),
+        Body::Accept {
+            won: Won::default(),
+        },
+        &[above],
+    );
     cluster.complete_writes(3);
     cluster.carry_snapshot(1, 3);
     cluster.complete_writes(3);
     cluster.restart(3);
-    assert_eq!((cluster.commit(3), cluster.engine(3).accepted_at(Index(5))), (4, Some(ballot(7, 2))));
-    assert_eq!(cluster.engine(3).promised(), ballot(7, 2), "the promise is kept too");
+    assert_eq!(
+        (cluster.commit(3), cluster.engine(3).accepted_at(Index(5))),
+        (4, Some(ballot(7, 2)))
+    );
+    assert_eq!(
+        cluster.engine(3).promised(),
+        ballot(7, 2),
+        "the promise is kept too"
+    );
 }

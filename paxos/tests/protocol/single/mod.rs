@@ -22,7 +22,12 @@ pub(crate) use crate::logs::{ballot, log_of};
 pub(crate) type Cluster = testkit::protocol::Cluster<Paxos>;
 pub(crate) type Packet = testkit::protocol::Packet<Message>;
 
-pub(crate) const ACCEPT: Body = Body::Accept { won: Won { first: Index::ZERO, last: Index::ZERO } };
+pub(crate) const ACCEPT: Body = Body::Accept {
+    won: Won {
+        first: Index::ZERO,
+        last: Index::ZERO,
+    },
+};
 pub(crate) const PREPARE: Body = Body::Prepare { slot: Index(1) };
 
 /// Extension methods of the test cluster for leaderless Paxos.
@@ -47,12 +52,25 @@ impl ClusterExt for Cluster {
             self.fire(id);
         }
         self.settle();
-        assert!(self.ids().iter().all(|id| self.engine(*id).takes_proposals()));
+        assert!(
+            self.ids()
+                .iter()
+                .all(|id| self.engine(*id).takes_proposals())
+        );
     }
 
     fn inject(&mut self, from: u64, to: u64, ballot: Generation, body: Body, entries: &[Entry]) {
-        let message = Message { ballot, quorums: Quorums::default(), body };
-        self.deliver(&Packet { from, to, message, entries: entries.to_vec() });
+        let message = Message {
+            ballot,
+            quorums: Quorums::default(),
+            body,
+        };
+        self.deliver(&Packet {
+            from,
+            to,
+            message,
+            entries: entries.to_vec(),
+        });
     }
 }
 

@@ -16,13 +16,22 @@ fn try_writes(cluster: &mut Cluster, links: &Links) -> (Vec<bool>, Duration) {
     members.sort_by_key(|id| std::cmp::Reverse(links.reach(*id)));
     let writes = members.iter().map(|id| {
         let proposal = cluster.propose(*id);
-        let chosen = |cluster: &Cluster| cluster.committed.values().any(|entry| entry.proposal == proposal);
+        let chosen = |cluster: &Cluster| {
+            cluster
+                .committed
+                .values()
+                .any(|entry| entry.proposal == proposal)
+        };
         let mut took = Duration::ZERO;
         while !chosen(cluster) && took < timing().election_timeout_max {
             cluster.run_on(Duration::from_millis(20), links);
             took += Duration::from_millis(20);
         }
-        slowest = if chosen(cluster) { slowest.max(took) } else { slowest };
+        slowest = if chosen(cluster) {
+            slowest.max(took)
+        } else {
+            slowest
+        };
         (*id, chosen(cluster))
     });
     let writes: BTreeMap<u64, bool> = writes.collect();
@@ -34,7 +43,10 @@ fn assert_converges(cluster: &mut Cluster) {
     cluster.run(timing().election_timeout_max * 2);
     let (commit, shape) = (cluster.commit(1), cluster.shape(1));
     assert!(
-        cluster.ids().iter().all(|id| (cluster.commit(*id), cluster.shape(*id)) == (commit, shape.clone()))
+        cluster
+            .ids()
+            .iter()
+            .all(|id| (cluster.commit(*id), cluster.shape(*id)) == (commit, shape.clone()))
     );
 }
 
@@ -47,7 +59,10 @@ fn hub_after_quorum_loss_keeps_writing() {
         // With 3 members, each spoke forms a quorum with the hub.
         let expected: Vec<bool> = (1..=count).map(|id| id == 1 || count == 3).collect();
         assert_eq!(writes, expected, "{count} members");
-        assert!(slowest <= timing().heartbeat * 2, "{count} members: {slowest:?}");
+        assert!(
+            slowest <= timing().heartbeat * 2,
+            "{count} members: {slowest:?}"
+        );
         assert_converges(&mut cluster);
     }
 }
@@ -63,7 +78,10 @@ fn lagging_hub_catches_up_and_writes() {
         assert_eq!(cluster.commit(1), 0, "the hub has missed the writes");
         let (writes, slowest) = try_writes(&mut cluster, &Links::star(1, 2..=count));
         assert!(writes[0] && cluster.commit(1) >= 5, "{count} members");
-        assert!(slowest <= timing().heartbeat * 2, "{count} members: {slowest:?}");
+        assert!(
+            slowest <= timing().heartbeat * 2,
+            "{count} members: {slowest:?}"
+        );
         assert_converges(&mut cluster);
     }
 }
@@ -74,9 +92,14 @@ fn chained_member_reaching_quorum_writes() {
     for count in [3, 5] {
         let mut cluster = Cluster::connected(count);
         let (writes, slowest) = try_writes(&mut cluster, &Links::chain(count));
-        let expected: Vec<bool> = (1..=count).map(|id| count == 3 || (2..count).contains(&id)).collect();
+        let expected: Vec<bool> = (1..=count)
+            .map(|id| count == 3 || (2..count).contains(&id))
+            .collect();
         assert_eq!(writes, expected, "{count} members");
-        assert!(slowest <= timing().heartbeat * 10, "{count} members: {slowest:?}");
+        assert!(
+            slowest <= timing().heartbeat * 10,
+            "{count} members: {slowest:?}"
+        );
         assert_converges(&mut cluster);
     }
 }

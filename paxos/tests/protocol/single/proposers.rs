@@ -6,13 +6,16 @@ use std::time::Duration;
 use consensus_api::{Engine, Generation, Index, Outcome, ProposalId, Refusal};
 
 use super::{
-    Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_nack, is_prepare, is_promise, log_of,
-    partially_accepted, timing, value, voters,
+    Cluster, ClusterExt, Packet, ballot, is_accept, is_accepted, is_nack, is_prepare, is_promise,
+    log_of, partially_accepted, timing, value, voters,
 };
 
 /// Returns the slots in which `proposal` is chosen.
 fn slots_of(cluster: &Cluster, proposal: ProposalId) -> Vec<u64> {
-    let chosen = cluster.committed.iter().filter(|(_, entry)| entry.proposal == proposal);
+    let chosen = cluster
+        .committed
+        .iter()
+        .filter(|(_, entry)| entry.proposal == proposal);
     chosen.map(|(slot, _)| slot.0).collect()
 }
 
@@ -21,17 +24,44 @@ fn slots_of(cluster: &Cluster, proposal: ProposalId) -> Vec<u64> {
 fn winning_proposer_skips_phase_one_until_preempted() {
     let mut cluster = Cluster::connected(3);
     cluster.propose(1);
-    assert_eq!(cluster.packets.iter().filter(|packet| is_accept(packet)).count(), 0);
+    assert_eq!(
+        cluster
+            .packets
+            .iter()
+            .filter(|packet| is_accept(packet))
+            .count(),
+        0
+    );
     cluster.settle();
     for _ in 0..5 {
         cluster.propose(1);
-        assert_eq!(cluster.packets.iter().filter(|packet| is_prepare(packet)).count(), 0);
-        assert_eq!(cluster.packets.iter().filter(|packet| is_accept(packet)).count(), 2);
+        assert_eq!(
+            cluster
+                .packets
+                .iter()
+                .filter(|packet| is_prepare(packet))
+                .count(),
+            0
+        );
+        assert_eq!(
+            cluster
+                .packets
+                .iter()
+                .filter(|packet| is_accept(packet))
+                .count(),
+            2
+        );
         cluster.settle();
     }
-    assert_eq!((cluster.commit(1), cluster.engine(1).promised()), (6, ballot(1, 1)));
+    assert_eq!(
+        (cluster.commit(1), cluster.engine(1).promised()),
+        (6, ballot(1, 1))
+    );
     cluster.write(2);
-    assert_eq!((cluster.commit(1), cluster.engine(1).promised()), (7, ballot(2, 2)));
+    assert_eq!(
+        (cluster.commit(1), cluster.engine(1).promised()),
+        (7, ballot(2, 2))
+    );
 }
 
 /// A member proposes one value at a time. It rejects further values, which the node proposes again later.
@@ -41,8 +71,10 @@ fn second_concurrent_proposal_is_rejected() {
     let first = cluster.propose(1);
     let second = cluster.propose(1);
     assert!(!cluster.engine(1).takes_proposals());
-    let outcomes =
-        [(first, Outcome::Accepted(Generation::ZERO)), (second, Outcome::Refused(Refusal::NotLeader))];
+    let outcomes = [
+        (first, Outcome::Accepted(Generation::ZERO)),
+        (second, Outcome::Refused(Refusal::NotLeader)),
+    ];
     assert_eq!(cluster.member(1).proposals, outcomes);
     cluster.settle();
     assert!(cluster.engine(1).takes_proposals());
@@ -77,7 +109,11 @@ fn value_of_higher_ballot_is_adopted_in_either_report_order() {
         }
         cluster.settle();
         assert_eq!(cluster.held(1, 1).map(value), Some(value(&higher)));
-        assert_eq!(cluster.commit(1), 2, "node 1's own value goes into the next slot");
+        assert_eq!(
+            cluster.commit(1),
+            2,
+            "node 1's own value goes into the next slot"
+        );
     }
 }
 
@@ -88,8 +124,19 @@ fn value_adopted_by_other_proposer_is_not_proposed_again() {
     let proposal = partially_accepted(&mut cluster, &[3]);
     let competing_proposal = cluster.write(2);
     cluster.run(timing().election_timeout_max * 2);
-    assert_eq!((slots_of(&cluster, proposal), slots_of(&cluster, competing_proposal)), (vec![1], vec![2]));
-    assert!(cluster.ids().iter().all(|id| cluster.engine(*id).takes_proposals()));
+    assert_eq!(
+        (
+            slots_of(&cluster, proposal),
+            slots_of(&cluster, competing_proposal)
+        ),
+        (vec![1], vec![2])
+    );
+    assert!(
+        cluster
+            .ids()
+            .iter()
+            .all(|id| cluster.engine(*id).takes_proposals())
+    );
 }
 
 /// A lost attempt reveals nothing about the slot. The value moves to the next slot only once the first slot is known to hold another value.
@@ -105,14 +152,20 @@ fn preempted_proposer_learns_slot_before_using_next_slot() {
         cluster.complete_writes(2);
         cluster.complete_writes(3);
     }
-    assert_eq!((cluster.commit(2), slots_of(&cluster, competing_proposal)), (1, vec![1]));
+    assert_eq!(
+        (cluster.commit(2), slots_of(&cluster, competing_proposal)),
+        (1, vec![1])
+    );
     cluster.drop_all();
     cluster.run_without(timing().election_timeout_max, &[1]);
     assert!(cluster.committed.keys().eq([&Index(1)]));
     assert!(slots_of(&cluster, own_proposal).is_empty());
     cluster.run(timing().heartbeat * 10);
     assert_eq!(
-        (slots_of(&cluster, own_proposal), slots_of(&cluster, competing_proposal)),
+        (
+            slots_of(&cluster, own_proposal),
+            slots_of(&cluster, competing_proposal)
+        ),
         (vec![2], vec![1])
     );
 }
@@ -123,11 +176,17 @@ fn preempted_proposer_learns_slot_before_using_next_slot() {
 fn ballot_after_restart_is_not_reused() {
     let mut cluster = Cluster::connected(3);
     cluster.propose(1);
-    assert!(!cluster.packets.iter().any(is_prepare), "the proposer's own promise is not durable yet");
+    assert!(
+        !cluster.packets.iter().any(is_prepare),
+        "the proposer's own promise is not durable yet"
+    );
     cluster.complete_writes(1);
     cluster.turn_where(is_prepare);
     let late = cluster.take(is_promise);
-    assert_eq!((late.len(), cluster.engine(1).promised()), (2, ballot(1, 1)));
+    assert_eq!(
+        (late.len(), cluster.engine(1).promised()),
+        (2, ballot(1, 1))
+    );
     cluster.restart(1);
     cluster.exchange_status();
     cluster.propose(1);
@@ -135,7 +194,10 @@ fn ballot_after_restart_is_not_reused() {
     assert_eq!(cluster.engine(1).promised(), ballot(2, 1));
     cluster.drop_all();
     late.iter().for_each(|packet| cluster.deliver(packet));
-    assert!(cluster.packets.is_empty(), "promises of the earlier ballot count for nothing");
+    assert!(
+        cluster.packets.is_empty(),
+        "promises of the earlier ballot count for nothing"
+    );
 }
 
 /// A quorum counts members, not messages.
@@ -146,11 +208,18 @@ fn duplicate_responses_do_not_form_quorum() {
     cluster.complete_writes(1);
     let deliver_duplicates = |cluster: &mut Cluster, which: fn(&Packet) -> bool| {
         let responses = cluster.take(|packet| which(packet) && packet.from == 2);
-        (0..4).for_each(|_| responses.iter().for_each(|response| cluster.deliver(response)));
+        (0..4).for_each(|_| {
+            responses
+                .iter()
+                .for_each(|response| cluster.deliver(response))
+        });
     };
     cluster.turn_where(|packet| packet.to == 2);
     deliver_duplicates(&mut cluster, is_promise);
-    assert!(!cluster.packets.iter().any(is_accept), "two of five have promised");
+    assert!(
+        !cluster.packets.iter().any(is_accept),
+        "two of five have promised"
+    );
     cluster.settle_without(&[4, 5]);
     assert_eq!(cluster.commit(1), 1);
     cluster.propose(1);
@@ -192,7 +261,11 @@ fn fetch_from_crashed_holder_is_abandoned() {
     cluster.crash(3);
     cluster.drop_all();
     cluster.run(timing().election_timeout_max);
-    assert_eq!(slots_of(&cluster, own_proposal), [1], "node 3 alone had accepted the other value");
+    assert_eq!(
+        slots_of(&cluster, own_proposal),
+        [1],
+        "node 3 alone had accepted the other value"
+    );
     cluster.restart(3);
     cluster.run(timing().heartbeat * 3);
     assert_eq!((cluster.commit(3), cluster.shape(3).as_str()), (1, "C"));
@@ -209,18 +282,30 @@ fn duelling_proposers_all_commit() {
         let all: BTreeSet<ProposalId> = [1, 2, 3].map(|id| cluster.propose(id)).into();
         // Symmetric timing: each message and each write takes 1 ms.
         let mut passed = Duration::ZERO;
-        while cluster.committed.values().filter(|entry| all.contains(&entry.proposal)).count() < 3 {
+        while cluster
+            .committed
+            .values()
+            .filter(|entry| all.contains(&entry.proposal))
+            .count()
+            < 3
+        {
             let before = cluster.packets.len();
             cluster.complete_all_writes();
             let packets: Vec<Packet> = cluster.packets.drain(..before).collect();
             packets.iter().for_each(|packet| cluster.deliver(packet));
             cluster.pass(Duration::from_millis(1));
             passed += Duration::from_millis(1);
-            assert!(passed < Duration::from_secs(20), "seed {seed}: nothing is decided");
+            assert!(
+                passed < Duration::from_secs(20),
+                "seed {seed}: nothing is decided"
+            );
         }
         slowest = slowest.max(passed);
     }
-    assert!(slowest <= Duration::from_millis(50), "the slowest of {duels} duels of three took {slowest:?}");
+    assert!(
+        slowest <= Duration::from_millis(50),
+        "the slowest of {duels} duels of three took {slowest:?}"
+    );
 }
 
 /// Without a reachable quorum, a proposal is rejected, so that it cannot be chosen much later.
@@ -229,7 +314,10 @@ fn proposal_without_reachable_quorum_is_rejected() {
     let mut cluster = Cluster::connected(3);
     cluster.run_without(timing().election_timeout_min * 2, &[1]);
     let proposal = cluster.propose(1);
-    assert_eq!(cluster.member(1).proposals, [(proposal, Outcome::Refused(Refusal::NotLeader))]);
+    assert_eq!(
+        cluster.member(1).proposals,
+        [(proposal, Outcome::Refused(Refusal::NotLeader))]
+    );
     cluster.run(timing().heartbeat * 2);
     assert!(cluster.engine(1).takes_proposals());
 }

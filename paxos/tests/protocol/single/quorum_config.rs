@@ -8,7 +8,9 @@ use quorate_paxos::single::{Body, Message, PaxosConfig, PollRound, Won};
 use super::{Cluster, ClusterExt, Packet, ballot, timing, voters};
 
 fn options(promises: usize, acceptances: usize) -> PaxosConfig {
-    PaxosConfig::default().phase_1_quorum(Some(promises)).phase_2_quorum(Some(acceptances))
+    PaxosConfig::default()
+        .phase_1_quorum(Some(promises))
+        .phase_2_quorum(Some(acceptances))
 }
 
 /// Returns 5 members, of which nodes 4 and 5 have different quorum sizes than the rest.
@@ -25,19 +27,45 @@ fn two_that_differ() -> Cluster {
 fn message_with_different_quorums_is_ignored() {
     let mut cluster = Cluster::new(3);
     let entry = cluster.placed(1, ballot(1, 2));
-    let quorums = Quorums { phase_1: std::num::NonZero::new(3), phase_2: None };
+    let quorums = Quorums {
+        phase_1: std::num::NonZero::new(3),
+        phase_2: None,
+    };
     let bodies = [
         (Body::Prepare { slot: Index(1) }, vec![]),
-        (Body::Accept { won: Won::default() }, vec![entry.clone()]),
+        (
+            Body::Accept {
+                won: Won::default(),
+            },
+            vec![entry.clone()],
+        ),
         (Body::Learn { commit: Index(1) }, vec![entry]),
-        (Body::Poll { round: PollRound(1) }, vec![]),
+        (
+            Body::Poll {
+                round: PollRound(1),
+            },
+            vec![],
+        ),
     ];
     for (body, entries) in bodies {
-        let message = Message { ballot: ballot(1, 2), quorums, body };
-        cluster.deliver(&Packet { from: 2, to: 1, message, entries });
+        let message = Message {
+            ballot: ballot(1, 2),
+            quorums,
+            body,
+        };
+        cluster.deliver(&Packet {
+            from: 2,
+            to: 1,
+            message,
+            entries,
+        });
         cluster.complete_writes(1);
         assert!(cluster.packets.is_empty(), "{body:?}");
-        assert_eq!((cluster.engine(1).promised(), cluster.last(1)), (Generation::ZERO, 0), "{body:?}");
+        assert_eq!(
+            (cluster.engine(1).promised(), cluster.last(1)),
+            (Generation::ZERO, 0),
+            "{body:?}"
+        );
     }
 }
 
@@ -81,9 +109,15 @@ fn restart_with_different_quorums_fails() {
     cluster.exchange_status();
     cluster.write(1);
     for id in cluster.ids() {
-        let started = cluster.recover(Setup { options: options(2, 4), ..cluster.setup(id) });
+        let started = cluster.recover(Setup {
+            options: options(2, 4),
+            ..cluster.setup(id)
+        });
         let problem = started.expect_err("recovery fails").to_string();
-        assert!(problem.contains("phase_1_quorum = 4, phase_2_quorum = 2"), "{problem}");
+        assert!(
+            problem.contains("phase_1_quorum = 4, phase_2_quorum = 2"),
+            "{problem}"
+        );
         cluster.restart(id);
     }
 }

@@ -27,7 +27,11 @@ fn read_ignores_responses_to_earlier_poll() {
     cluster.read(2, 2);
     cluster.drop_all();
     earlier.iter().for_each(|packet| cluster.deliver(packet));
-    assert_eq!(cluster.answer(2, 2), None, "these are responses to an earlier poll");
+    assert_eq!(
+        cluster.answer(2, 2),
+        None,
+        "these are responses to an earlier poll"
+    );
     cluster.run(timing().heartbeat * 2);
     assert_eq!(cluster.answer(2, 2), Some(Ok(0)));
 }
@@ -78,7 +82,11 @@ fn read_finishes_write_of_crashed_proposer() {
     cluster.crash(1);
     cluster.read(2, 1);
     cluster.run(timing().heartbeat * 4);
-    assert_eq!(cluster.answer(2, 1), Some(Ok(1)), "node 3 had accepted the value");
+    assert_eq!(
+        cluster.answer(2, 1),
+        Some(Ok(1)),
+        "node 3 had accepted the value"
+    );
     cluster.crash(3);
     cluster.restart(1);
     cluster.read(1, 2);
@@ -94,7 +102,11 @@ fn partitioned_member_rejects_read() {
     cluster.read(1, 1);
     cluster.propose(2);
     cluster.run_without(timing().election_timeout_max + timing().heartbeat, &[1]);
-    assert_eq!(cluster.answer(1, 1), Some(Err(Refusal::NotLeader)), "the node asks again");
+    assert_eq!(
+        cluster.answer(1, 1),
+        Some(Err(Refusal::NotLeader)),
+        "the node asks again"
+    );
     assert_eq!(cluster.commit(2), 2);
 }
 

@@ -12,11 +12,19 @@ const SEED: Seed = Seed(7);
 
 /// Returns an entry that can share an operation with its neighbours.
 fn entry(index: u64, bytes: usize) -> Entry {
-    let proposal =
-        ProposalId { node: NodeId(3), incarnation: Incarnation(9), sequence: index.wrapping_mul(2) };
+    let proposal = ProposalId {
+        node: NodeId(3),
+        incarnation: Incarnation(9),
+        sequence: index.wrapping_mul(2),
+    };
     let body = Bytes::from(vec![index as u8; bytes]);
-    let mut entry =
-        Entry::new(EntryKind::Commands, index as u32 % 5, proposal, LogTime(index.wrapping_mul(100)), body);
+    let mut entry = Entry::new(
+        EntryKind::Commands,
+        index as u32 % 5,
+        proposal,
+        LogTime(index.wrapping_mul(100)),
+        body,
+    );
     (entry.index, entry.generation) = (Index(index), Generation::new(4, NodeId(3)));
     entry
 }
@@ -34,13 +42,24 @@ fn operations(entries: &[Entry]) -> usize {
     }
     let (mut found, mut at) = (Vec::new(), 0);
     while at < bytes.len() {
-        let (DecodedOp::Put(entries), taken) = operation::decode(&bytes[at..], SEED).unwrap() else {
+        let (DecodedOp::Put(entries), taken) = operation::decode(&bytes[at..], SEED).unwrap()
+        else {
             panic!()
         };
-        let summary = (entries.first().index, entries.last(), entries.record_bytes());
-        let read: Vec<Entry> = entries.each(Bytes::copy_from_slice).map(Result::unwrap).collect();
+        let summary = (
+            entries.first().index,
+            entries.last(),
+            entries.record_bytes(),
+        );
+        let read: Vec<Entry> = entries
+            .each(Bytes::copy_from_slice)
+            .map(Result::unwrap)
+            .collect();
         let record_bytes = read.iter().map(Entry::record_len).sum();
-        assert_eq!(summary, (read[0].index, read[read.len() - 1].index, record_bytes));
+        assert_eq!(
+            summary,
+            (read[0].index, read[read.len() - 1].index, record_bytes)
+        );
         found.extend(read);
         at += taken;
     }
@@ -50,13 +69,26 @@ fn operations(entries: &[Entry]) -> usize {
 
 #[test]
 fn consecutive_entries_share_operation_up_to_extent_size() {
-    let operation_count =
-        |count: u64, bytes: usize| operations(&(1..=count).map(|at| entry(at, bytes)).collect::<Vec<_>>());
+    let operation_count = |count: u64, bytes: usize| {
+        operations(&(1..=count).map(|at| entry(at, bytes)).collect::<Vec<_>>())
+    };
     assert_eq!(
-        (operation_count(1, 0), operation_count(2, 0), operation_count(300, 7), operation_count(50, 256)),
+        (
+            operation_count(1, 0),
+            operation_count(2, 0),
+            operation_count(300, 7),
+            operation_count(50, 256)
+        ),
         (1, 1, 1, 1)
     );
-    assert_eq!((operation_count(256, 260), operation_count(3, 9000), operation_count(2, 70_000)), (5, 3, 2));
+    assert_eq!(
+        (
+            operation_count(256, 260),
+            operation_count(3, 9000),
+            operation_count(2, 70_000)
+        ),
+        (5, 3, 2)
+    );
 }
 
 #[test]
@@ -64,7 +96,14 @@ fn entry_outside_run_limits_gets_own_operation() {
     let differs = |change: fn(&mut Entry)| {
         let mut entries = [entry(1, 20), entry(2, 20), entry(3, 20)];
         change(&mut entries[1]);
-        let Entry { kind, count, proposal, time, body, .. } = entries[1].clone();
+        let Entry {
+            kind,
+            count,
+            proposal,
+            time,
+            body,
+            ..
+        } = entries[1].clone();
         entries[1].checksum = Entry::new(kind, count, proposal, time, body).checksum;
         operations(&entries)
     };
@@ -73,15 +112,25 @@ fn entry_outside_run_limits_gets_own_operation() {
     assert_eq!(differs(|entry| entry.generation.round = 5), 3);
     assert_eq!(differs(|entry| entry.kind = EntryKind::Sessions), 3);
     assert_eq!(differs(|entry| entry.proposal.node = NodeId(1)), 3);
-    assert_eq!(differs(|entry| entry.proposal.incarnation = Incarnation(1)), 3);
+    assert_eq!(
+        differs(|entry| entry.proposal.incarnation = Incarnation(1)),
+        3
+    );
     assert_eq!(differs(|entry| entry.proposal.sequence = 1), 2);
     assert_eq!(differs(|entry| entry.proposal.sequence = 70_000), 3);
     assert_eq!(differs(|entry| entry.time = LogTime(1)), 2);
     assert_eq!(differs(|entry| entry.time = LogTime(99_999)), 3);
     let hole = [entry(1, 20), entry(3, 20)];
     let repeated = [entry(2, 20), entry(2, 20)];
-    let last = [entry(u64::MAX - 2, 20), entry(u64::MAX - 1, 20), entry(u64::MAX - 1, 20)];
-    assert_eq!((operations(&hole), operations(&repeated), operations(&last)), (2, 2, 2));
+    let last = [
+        entry(u64::MAX - 2, 20),
+        entry(u64::MAX - 1, 20),
+        entry(u64::MAX - 1, 20),
+    ];
+    assert_eq!(
+        (operations(&hole), operations(&repeated), operations(&last)),
+        (2, 2, 2)
+    );
 }
 
 /// See "Entries" in `docs/wire-format.md`.
@@ -89,11 +138,21 @@ fn entry_outside_run_limits_gets_own_operation() {
 fn entry_encoding_matches_wire_format() {
     let entries = [entry(1, 300), entry(2, 0), entry(3, 20)];
     let (mut on_wire, mut on_disk) = (Vec::new(), Vec::new());
-    let extra_entries =
-        run::encode(&entries[0], &mut entries[1..].iter().peekable(), usize::MAX, &mut on_wire);
+    let extra_entries = run::encode(
+        &entries[0],
+        &mut entries[1..].iter().peekable(),
+        usize::MAX,
+        &mut on_wire,
+    );
     let ops = entries.map(Op::Put);
-    assert_eq!(operation::encode(&ops[0], &ops[1..], SEED, &mut on_disk), usize::from(extra_entries));
-    assert_eq!(&on_disk[operation::HEADER_BYTES..][..on_wire.len()], on_wire);
+    assert_eq!(
+        operation::encode(&ops[0], &ops[1..], SEED, &mut on_disk),
+        usize::from(extra_entries)
+    );
+    assert_eq!(
+        &on_disk[operation::HEADER_BYTES..][..on_wire.len()],
+        on_wire
+    );
 }
 
 /// A sector that was not written still holds old data, possibly an entry with a valid checksum of its own.
@@ -101,8 +160,14 @@ fn entry_encoding_matches_wire_format() {
 fn stale_entry_in_run_fails_joint_checksum() {
     for bytes in [20, 300] {
         let encoded = |content: u8| {
-            let second = Entry { body: vec![content; bytes].into(), ..entry(2, bytes) };
-            let second = Entry { checksum: record::checksum(&second), ..second };
+            let second = Entry {
+                body: vec![content; bytes].into(),
+                ..entry(2, bytes)
+            };
+            let second = Entry {
+                checksum: record::checksum(&second),
+                ..second
+            };
             let (ops, mut out) = ([entry(1, bytes), second].map(Op::Put), Vec::new());
             assert_eq!(operation::encode(&ops[0], &ops[1..], SEED, &mut out), 1);
             out
@@ -111,7 +176,10 @@ fn stale_entry_in_run_fails_joint_checksum() {
         let second_at = operation::HEADER_BYTES + record::HEADER_BYTES + bytes;
         written[second_at..].copy_from_slice(&earlier[second_at..]);
         let error = operation::decode(&written, SEED).unwrap_err().to_string();
-        assert!(error.starts_with("entries 1 to 2 have checksum "), "{error}");
+        assert!(
+            error.starts_with("entries 1 to 2 have checksum "),
+            "{error}"
+        );
         assert_eq!(operation::has_valid_checksums(&written, SEED), None);
     }
 }
@@ -120,7 +188,13 @@ fn stale_entry_in_run_fails_joint_checksum() {
 fn membership_entry_gets_own_operation() {
     let membership = |index: u64| {
         let body = Membership::of_voters([NodeId(index)]).unwrap().encode();
-        let mut entry = Entry::new(EntryKind::Membership, 0, ProposalId::default(), LogTime(1), body);
+        let mut entry = Entry::new(
+            EntryKind::Membership,
+            0,
+            ProposalId::default(),
+            LogTime(1),
+            body,
+        );
         entry.index = Index(index);
         entry
     };
@@ -132,7 +206,12 @@ fn membership_entry_gets_own_operation() {
 #[test]
 fn decode_indices_verifies_only_headers() {
     let mut bytes = Vec::new();
-    operation::encode(&Op::HardState(Bytes::from_static(b"a vote")), &[], SEED, &mut bytes);
+    operation::encode(
+        &Op::HardState(Bytes::from_static(b"a vote")),
+        &[],
+        SEED,
+        &mut bytes,
+    );
     assert!(operation::decode(&bytes, SEED).is_ok());
     assert_eq!(operation::decode_indices(&bytes, SEED), None);
     let ops = [entry(1, 20), entry(2, 20)].map(Op::Put);
@@ -141,6 +220,12 @@ fn decode_indices_verifies_only_headers() {
     // The entries are identified even if their bodies are damaged.
     bytes[16 + 72 + 3] ^= 1;
     let error = operation::decode(&bytes, SEED).unwrap_err().to_string();
-    assert!(error.starts_with("entries 1 to 2 have checksum "), "{error}");
-    assert_eq!(operation::decode_indices(&bytes, SEED), Some((Index(1), Index(2), bytes.len())));
+    assert!(
+        error.starts_with("entries 1 to 2 have checksum "),
+        "{error}"
+    );
+    assert_eq!(
+        operation::decode_indices(&bytes, SEED),
+        Some((Index(1), Index(2), bytes.len()))
+    );
 }

@@ -10,8 +10,15 @@ use crate::simulated::SimulatedDisk;
 
 /// Returns an empty in-memory segment with the number `seq`.
 pub(crate) fn segment(seq: u64) -> Arc<Segment> {
-    let header = SegmentHeader { seq, salt: seq, ..SegmentHeader::default() };
-    let file = SimulatedDisk::new(1).folder("/log").create("segment").unwrap();
+    let header = SegmentHeader {
+        seq,
+        salt: seq,
+        ..SegmentHeader::default()
+    };
+    let file = SimulatedDisk::new(1)
+        .folder("/log")
+        .create("segment")
+        .unwrap();
     Arc::new(Segment::new(header, 0, "segment".into(), file))
 }
 
@@ -36,11 +43,18 @@ fn extent_count(entries: u64, bytes: u64, batch: u64) -> (usize, u64) {
 
 #[test]
 fn index_has_at_most_one_extent_per_4_kib() {
-    for (entries, bytes, batch) in
-        [(50_000, 112, 1), (50_000, 112, 1000), (20_000, 360, 16), (5_000, 2_064, 1), (2_000, 4_000, 3)]
-    {
+    for (entries, bytes, batch) in [
+        (50_000, 112, 1),
+        (50_000, 112, 1000),
+        (20_000, 360, 16),
+        (5_000, 2_064, 1),
+        (2_000, 4_000, 3),
+    ] {
         let (extent_count, log_bytes) = extent_count(entries, bytes, batch);
-        assert!(extent_count as u64 <= log_bytes / 4096 + 1, "{extent_count} extents for {log_bytes} bytes");
+        assert!(
+            extent_count as u64 <= log_bytes / 4096 + 1,
+            "{extent_count} extents for {log_bytes} bytes"
+        );
         assert!(extent_count > 1);
     }
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    Commands, Entry, EntryKind, Generation, Index, LogSummary, LogTime, Membership, NodeId, Op, Prng,
-    ProposalId,
+    Commands, Entry, EntryKind, Generation, Index, LogSummary, LogTime, Membership, NodeId, Op,
+    Prng, ProposalId,
 };
 
 use super::push;
@@ -20,16 +20,31 @@ use crate::simulated::SimulatedDisk;
 /// Returns a random command or membership entry.
 fn entry(index: u64, prng: &mut Prng, generation: Generation) -> Entry {
     let (kind, body) = if prng.below(9) == 0 {
-        (EntryKind::Membership, Membership::of_voters([NodeId(1), NodeId(2 + index)]).unwrap().encode())
+        (
+            EntryKind::Membership,
+            Membership::of_voters([NodeId(1), NodeId(2 + index)])
+                .unwrap()
+                .encode(),
+        )
     } else {
         // Some entries are larger than an extent.
-        let bytes = if prng.below(12) == 0 { 7_000 + prng.below(13_000) } else { prng.below(300) };
+        let bytes = if prng.below(12) == 0 {
+            7_000 + prng.below(13_000)
+        } else {
+            prng.below(300)
+        };
         let mut body = BytesMut::new();
         Commands::push(&mut body, &vec![7; bytes as usize]).unwrap();
         (EntryKind::Commands, body.freeze())
     };
     let count = u32::from(kind == EntryKind::Commands);
-    let mut entry = Entry::new(kind, count, ProposalId::default(), LogTime(1000 + prng.below(3)), body);
+    let mut entry = Entry::new(
+        kind,
+        count,
+        ProposalId::default(),
+        LogTime(1000 + prng.below(3)),
+        body,
+    );
     (entry.index, entry.generation) = (Index(index), generation);
     entry
 }
@@ -42,7 +57,10 @@ fn ops(prng: &mut Prng, last: &mut u64) -> Vec<Op> {
         let generation = Generation::new(prng.below(3), NodeId(1));
         match prng.below(8) {
             0 => ops.push(Op::TruncateFrom(Index(last.saturating_sub(prng.below(6))))),
-            1 => ops.push(Op::Compact { upto: Index(last.saturating_sub(prng.below(30))), generation }),
+            1 => ops.push(Op::Compact {
+                upto: Index(last.saturating_sub(prng.below(30))),
+                generation,
+            }),
             2 => ops.push(Op::HardState(Bytes::from_static(b"a vote"))),
             3 => ops.push(Op::Watermark(Index(*last))),
             4 => *last = (*last + 10).saturating_sub(prng.below(20)),
@@ -66,17 +84,39 @@ struct TestWriter {
 
 impl TestWriter {
     fn new(seq: u64) -> Self {
-        Self { segment: segment(seq), end: 4096, seq: 0 }
+        Self {
+            segment: segment(seq),
+            end: 4096,
+            seq: 0,
+        }
     }
 
     /// Appends a batch with `padding` zeros. Returns the offset of the batch body.
     fn write(&mut self, ops: &[Op], padding: usize) -> u64 {
         self.seq += 1;
-        let header = BatchHeader { seq: self.seq, ..BatchHeader::default() };
-        let position = BatchPosition { seed: self.segment.seed, offset: self.end, header };
+        let header = BatchHeader {
+            seq: self.seq,
+            ..BatchHeader::default()
+        };
+        let position = BatchPosition {
+            seed: self.segment.seed,
+            offset: self.end,
+            header,
+        };
         let mut bytes = Vec::new();
-        batch::encode(&[batch::Section { log_op: None, ops: ops.to_vec() }], padding, &position, &mut bytes);
-        let file = self.segment.file(&*SimulatedDisk::new(1).folder("/log")).unwrap();
+        batch::encode(
+            &[batch::Section {
+                log_op: None,
+                ops: ops.to_vec(),
+            }],
+            padding,
+            &position,
+            &mut bytes,
+        );
+        let file = self
+            .segment
+            .file(&*SimulatedDisk::new(1).folder("/log"))
+            .unwrap();
         file.write_at(&bytes, self.end).unwrap();
         let body_at = self.end + HEADER_BYTES as u64;
         self.end += bytes.len() as u64;
@@ -91,7 +131,13 @@ fn put_one_by_one(ops: &[Op], writer: &mut TestWriter, extents: &mut Extents) {
         if let Op::Put(entry) = op {
             let (index, record_bytes) = (entry.index, entry.record_len() as u32);
             let bytes = (writer.end - offset) as u32;
-            let span = Span { first: index, last: index, offset, bytes, record_bytes };
+            let span = Span {
+                first: index,
+                last: index,
+                offset,
+                bytes,
+                record_bytes,
+            };
             extents.put(&span, &writer.segment);
         } else {
             extents.replay(op);
@@ -102,7 +148,10 @@ fn put_one_by_one(ops: &[Op], writer: &mut TestWriter, extents: &mut Extents) {
 fn read_all(extents: &Extents) -> Vec<Entry> {
     let found = extents.find(&(Index::ZERO..Index(u64::MAX)), u64::MAX);
     let directory = SimulatedDisk::new(1).folder("/log");
-    found.iter().flat_map(|extent| reader::read_extent(&*directory, extent).unwrap()).collect()
+    found
+        .iter()
+        .flat_map(|extent| reader::read_extent(&*directory, extent).unwrap())
+        .collect()
 }
 
 #[test]
@@ -115,7 +164,8 @@ fn merged_parts_match_single_operations() {
         let mut model: BTreeMap<Index, Entry> = BTreeMap::new();
         for number in 0..40 {
             if prng.below(12) == 0 {
-                (writer, one_by_one_writer) = (TestWriter::new(2 + number), TestWriter::new(2 + number));
+                (writer, one_by_one_writer) =
+                    (TestWriter::new(2 + number), TestWriter::new(2 + number));
             }
             let ops = ops(&mut prng, &mut last);
             let body_at = writer.write(&ops, 8 * prng.below(70) as usize);
@@ -155,12 +205,20 @@ fn merged_parts_match_single_operations() {
                     .map(|it| it.segment.header.seq)
                     .min()
             };
-            assert_eq!(oldest(&extents), oldest(&extents_one_by_one), "{seed} {number}");
+            assert_eq!(
+                oldest(&extents),
+                oldest(&extents_one_by_one),
+                "{seed} {number}"
+            );
         }
     }
 }
 
 /// Returns the initial last index: 0 for most seeds, and close to `u64::MAX` for the others.
 fn initial_last_index(seed: u64) -> u64 {
-    if seed.is_multiple_of(5) { u64::MAX - 20_000 } else { 0 }
+    if seed.is_multiple_of(5) {
+        u64::MAX - 20_000
+    } else {
+        0
+    }
 }

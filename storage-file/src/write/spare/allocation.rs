@@ -26,8 +26,14 @@ pub(crate) struct Allocation {
 }
 
 /// Preallocates a spare of `bytes` bytes synchronously.
-pub(crate) fn prepare(directory: &dyn Folder, seq: u64, bytes: u64) -> Result<Arc<dyn File>, StorageError> {
-    Allocation::begin(directory, seq, bytes, None)?.fill(directory, || bytes)?.finish(directory)
+pub(crate) fn prepare(
+    directory: &dyn Folder,
+    seq: u64,
+    bytes: u64,
+) -> Result<Arc<dyn File>, StorageError> {
+    Allocation::begin(directory, seq, bytes, None)?
+        .fill(directory, || bytes)?
+        .finish(directory)
 }
 
 /// Opens the spare for the segment `seq` that an earlier process preallocated. Returns `None` unless the file is a spare of `bytes`
@@ -46,7 +52,10 @@ pub(crate) fn adopt(
         file.read_at(&mut page, 0)?;
         Ok((page == segment::page(&segment::SPARE_MAGIC)).then_some(file))
     };
-    open().map_err(StorageError::io("cannot read", directory.path().join(segment::file_name(seq))))
+    open().map_err(StorageError::io(
+        "cannot read",
+        directory.path().join(segment::file_name(seq)),
+    ))
 }
 
 fn unfinished_name(seq: u64) -> String {
@@ -62,7 +71,10 @@ fn attempt<T>(
     work().map_err(|error| {
         // Free the space. If the removal fails, the next start retries.
         drop(directory.remove(&unfinished_name(seq)));
-        StorageError::io("cannot prepare a segment", directory.path().join(segment::file_name(seq)))(error)
+        StorageError::io(
+            "cannot prepare a segment",
+            directory.path().join(segment::file_name(seq)),
+        )(error)
     })
 }
 
@@ -77,12 +89,25 @@ impl Allocation {
         attempt(directory, seq, || {
             let name = unfinished_name(seq);
             let is_recycled = recycled.map_or(Ok(false), |recycled| recycled.take(&name))?;
-            let file = if is_recycled { directory.open(&name)? } else { directory.create(&name)? };
+            let file = if is_recycled {
+                directory.open(&name)?
+            } else {
+                directory.create(&name)?
+            };
             if !mutated("file/spare-not-marked") {
                 file.write_at(&segment::page(&segment::SPARE_MAGIC), 0)?;
             }
-            let filled = if is_recycled { bytes } else { segment::HEADER_BYTES };
-            Ok(Self { seq, bytes, file, filled })
+            let filled = if is_recycled {
+                bytes
+            } else {
+                segment::HEADER_BYTES
+            };
+            Ok(Self {
+                seq,
+                bytes,
+                file,
+                filled,
+            })
         })
     }
 

@@ -70,10 +70,16 @@ impl Spare {
             segment_bytes,
             shared,
             recycled,
-            state: Mutex::new(State { ready: ready.map(Ok), ..State::default() }),
+            state: Mutex::new(State {
+                ready: ready.map(Ok),
+                ..State::default()
+            }),
             wanted_bytes: AtomicU64::new(0),
         };
-        Self { io_thread, preallocator: Arc::new(preallocator) }
+        Self {
+            io_thread,
+            preallocator: Arc::new(preallocator),
+        }
     }
 
     /// Starts preallocating the segment `seq`, unless that is in progress or done, and fills its first `wanted_bytes`. Also deletes a
@@ -90,7 +96,9 @@ impl Spare {
         } else if state.ready.is_none() {
             state.is_preparing = true;
             drop(state);
-            preallocator.wanted_bytes.store(round_up_to_chunk(wanted_bytes), Ordering::Relaxed);
+            preallocator
+                .wanted_bytes
+                .store(round_up_to_chunk(wanted_bytes), Ordering::Relaxed);
             self.post(move |preallocator| preallocator.begin(seq));
         }
     }
@@ -99,7 +107,9 @@ impl Spare {
     pub(crate) fn fill(&self, wanted_bytes: u64) {
         let wanted_bytes = round_up_to_chunk(wanted_bytes);
         if self.preallocator.wanted_bytes.load(Ordering::Relaxed) < wanted_bytes {
-            self.preallocator.wanted_bytes.fetch_max(wanted_bytes, Ordering::Relaxed);
+            self.preallocator
+                .wanted_bytes
+                .fetch_max(wanted_bytes, Ordering::Relaxed);
             self.post(Preallocator::continue_partial);
         }
     }
@@ -142,7 +152,9 @@ impl Drop for Spare {
 }
 
 const fn round_up_to_chunk(bytes: u64) -> u64 {
-    bytes.div_ceil(allocation::CHUNK_BYTES).saturating_mul(allocation::CHUNK_BYTES)
+    bytes
+        .div_ceil(allocation::CHUNK_BYTES)
+        .saturating_mul(allocation::CHUNK_BYTES)
 }
 
 impl Preallocator {

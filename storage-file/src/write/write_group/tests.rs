@@ -2,8 +2,8 @@
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::{
-    Batch, Commands, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Op, ProposalId,
-    SnapshotMark, WriteSeq,
+    Batch, Commands, Entry, EntryKind, Generation, Index, LogTime, Membership, NodeId, Op,
+    ProposalId, SnapshotMark, WriteSeq,
 };
 
 use super::{EncodedBatch, WriteGroup};
@@ -11,9 +11,18 @@ use crate::format::batch::{self, BatchHeader, BatchPosition, Section};
 use crate::format::operation::Seed;
 
 fn position(seed: Seed, offset: u64) -> BatchPosition {
-    let header =
-        BatchHeader { seq: 7, durable_seq: 5, prev_checksum: 11, file_pages: 13, ..Default::default() };
-    BatchPosition { seed, offset, header }
+    let header = BatchHeader {
+        seq: 7,
+        durable_seq: 5,
+        prev_checksum: 11,
+        file_pages: 13,
+        ..Default::default()
+    };
+    BatchPosition {
+        seed,
+        offset,
+        header,
+    }
 }
 
 /// Returns batches with every kind of operation. Entry bodies come with and without padding, and some exceed what the operation checksum
@@ -31,8 +40,14 @@ fn batches() -> Vec<Batch> {
     };
     let membership = Membership::of_voters([NodeId(1), NodeId(2)]).unwrap();
     let generation = Generation::new(3, NodeId(2));
-    let mark = SnapshotMark { index: Index(4), generation, membership: membership.clone() };
-    let entries: Batch = (1..60).map(|at| entry(at, EntryKind::Commands, command(at as usize))).collect();
+    let mark = SnapshotMark {
+        index: Index(4),
+        generation,
+        membership: membership.clone(),
+    };
+    let entries: Batch = (1..60)
+        .map(|at| entry(at, EntryKind::Commands, command(at as usize)))
+        .collect();
     let others = [
         Op::HardState(Bytes::from_static(b"a vote")),
         entry(60, EntryKind::Membership, membership.encode()),
@@ -40,10 +55,18 @@ fn batches() -> Vec<Batch> {
         entry(61, EntryKind::Commands, command(5_000)),
         entry(62, EntryKind::Commands, command(300)),
         Op::SnapshotMark(mark),
-        Op::Compact { upto: Index(4), generation },
+        Op::Compact {
+            upto: Index(4),
+            generation,
+        },
         Op::Watermark(Index(50)),
     ];
-    vec![entries, Batch::new(), others.into_iter().collect(), [Op::Watermark(Index(1))].into_iter().collect()]
+    vec![
+        entries,
+        Batch::new(),
+        others.into_iter().collect(),
+        [Op::Watermark(Index(1))].into_iter().collect(),
+    ]
 }
 
 #[test]
@@ -56,18 +79,28 @@ fn batch_reseeded_for_new_segment_matches_direct_encoding() {
         }
         // Switch seeds back and forth: a header may have been written for a segment into which the batch then did not fit.
         for (seed, offset) in [(first, 4096), (second, 8192), (first, 12_288)] {
-            for (number, batch) in batches().iter().enumerate().filter(|(_, batch)| !batch.is_empty()) {
+            for (number, batch) in batches()
+                .iter()
+                .enumerate()
+                .filter(|(_, batch)| !batch.is_empty())
+            {
                 let mut expected = Vec::new();
                 let position = position(seed, offset);
                 let checksum = batch::encode(
-                    &[Section { log_op: None, ops: batch.ops().to_vec() }],
+                    &[Section {
+                        log_op: None,
+                        ops: batch.ops().to_vec(),
+                    }],
                     0,
                     &position,
                     &mut expected,
                 );
                 assert_eq!(group.write_header(number, &position), checksum, "{number}");
                 let range = group.batches()[number].start..group.batches()[number].end;
-                assert!(group.bytes()[range] == expected, "{number}: the bytes differ");
+                assert!(
+                    group.bytes()[range] == expected,
+                    "{number}: the bytes differ"
+                );
             }
         }
     }

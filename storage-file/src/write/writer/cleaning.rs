@@ -64,14 +64,14 @@ impl Writer {
         while bytes_left > 0
             && let Some((id, mut copied)) = self.cleaning.logs.pop()
         {
-            let old = self
-                .shared
-                .logs()
-                .get(id)
-                .map(|log| log.extents.in_segments_before(self.cleaning.free_before, copied, bytes_left));
+            let old = self.shared.logs().get(id).map(|log| {
+                log.extents
+                    .in_segments_before(self.cleaning.free_before, copied, bytes_left)
+            });
             let mut batch = Batch::new();
             for extent in old.unwrap_or_default() {
-                (bytes_left, copied) = (bytes_left.saturating_sub(extent.bytes.into()), extent.last);
+                (bytes_left, copied) =
+                    (bytes_left.saturating_sub(extent.bytes.into()), extent.last);
                 read_extent(&*self.directory, &extent)?
                     .into_iter()
                     .for_each(|entry| batch.push(Op::Put(entry)));
@@ -81,7 +81,8 @@ impl Writer {
                 if mutated("file/copied-to-group-0") {
                     log_op = None;
                 }
-                self.group.push(self.last_written, log_op, &batch, self.segment.seed);
+                self.group
+                    .push(self.last_written, log_op, &batch, self.segment.seed);
             }
             if bytes_left == 0 {
                 self.cleaning.logs.push((id, copied));
@@ -116,8 +117,11 @@ impl Writer {
     fn plan_cleaning(&mut self, is_full: bool) {
         let (oldest, newest) = (self.oldest_needed(), self.segment.header.seq);
         let (count, segments_max) = (newest + 1 - oldest, self.shared_segments_max);
-        let free_before =
-            if is_full { newest.min(oldest + 1) } else { (newest + 1).saturating_sub(segments_max) };
+        let free_before = if is_full {
+            newest.min(oldest + 1)
+        } else {
+            (newest + 1).saturating_sub(segments_max)
+        };
         let logs = self.shared.logs();
         self.cleaning.logs.clear();
         if free_before <= oldest || !logs.is_shared() {
@@ -128,8 +132,11 @@ impl Writer {
         let mut old = Vec::new();
         for (id, log) in logs.iter() {
             let bytes = log.extents.bytes_before(free_before);
-            (groups, live_bytes, old_bytes) =
-                (groups + 1, live_bytes + log.extents.bytes(), old_bytes + bytes);
+            (groups, live_bytes, old_bytes) = (
+                groups + 1,
+                live_bytes + log.extents.bytes(),
+                old_bytes + bytes,
+            );
             old.extend((bytes > 0).then_some((id, log.extents.bytes())));
         }
         drop(logs);
@@ -146,8 +153,12 @@ impl Writer {
         } else {
             SMALL_BYTES_MAX.min(segments_max * self.segment_bytes / SMALL_DIVISOR / groups)
         };
-        let copied = old.iter().filter(|(_, bytes)| copies_all || *bytes <= small_bytes);
-        self.cleaning.logs.extend(copied.map(|(id, _)| (*id, Index::ZERO)));
+        let copied = old
+            .iter()
+            .filter(|(_, bytes)| copies_all || *bytes <= small_bytes);
+        self.cleaning
+            .logs
+            .extend(copied.map(|(id, _)| (*id, Index::ZERO)));
         self.cleaning.free_before = free_before;
         let overdue = old.iter().filter(|(_, bytes)| *bytes > small_bytes);
         let overdue: Vec<_> = overdue.map(|(id, _)| id.group).collect();

@@ -24,14 +24,16 @@ impl Writer {
     /// sector must not destroy both. Skipped if hard state and compactions need the space.
     pub(super) fn fill_sector(&mut self) {
         let filled = (self.end + EMPTY_BATCH_BYTES).next_multiple_of(SECTOR_BYTES);
-        let ends_mid_sector = !self.staged_bytes.is_empty() && !self.end.is_multiple_of(SECTOR_BYTES);
+        let ends_mid_sector =
+            !self.staged_bytes.is_empty() && !self.end.is_multiple_of(SECTOR_BYTES);
         if ends_mid_sector
             && self.staged_bytes.end == self.group.bytes().len()
             && self.fits(filled - self.end + self.reserved_bytes() / 4)
         {
             let position = self.position(false);
-            let checksum =
-                self.group.push_padding_batch((filled - self.end - EMPTY_BATCH_BYTES) as usize, &position);
+            let checksum = self
+                .group
+                .push_padding_batch((filled - self.end - EMPTY_BATCH_BYTES) as usize, &position);
             self.staged_bytes.end = self.group.bytes().len();
             self.advance(filled - self.end, checksum);
         }

@@ -8,7 +8,9 @@ impl Writer {
     /// Rotates if the current segment is damaged, and removes the damaged segments once they have no live entries. The new segment's
     /// checkpoint repeats the hard state from memory.
     pub(crate) fn evict_damaged(&mut self) -> Result<(), StorageError> {
-        let Some(damaged) = self.shared.damage.newest_segment() else { return Ok(()) };
+        let Some(damaged) = self.shared.damage.newest_segment() else {
+            return Ok(());
+        };
         if damaged < self.oldest_recorded || !self.group.is_done() || self.write_lacked_space {
             return Ok(());
         }

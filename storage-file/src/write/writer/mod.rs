@@ -129,14 +129,21 @@ impl Writer {
         }
         let end = std::mem::take(&mut self.staged_count);
         self.group.set_written(end);
-        let last = self.group.batches()[first..end].last().map(|batch| batch.seq);
+        let last = self.group.batches()[first..end]
+            .last()
+            .map(|batch| batch.seq);
         // Batches without operations need no sync.
-        let durable = if self.staged_positions.is_empty() || self.sync()? { last } else { None };
+        let durable = if self.staged_positions.is_empty() || self.sync()? {
+            last
+        } else {
+            None
+        };
         self.last_written = last.unwrap_or(self.last_written);
         self.index_batches(first..end);
         self.end_copying();
         self.spare.fill(self.spare_target_bytes());
-        self.shared.set_nearly_full(self.capacity - self.end < self.segment_bytes / NEARLY_FULL_DIVISOR);
+        self.shared
+            .set_nearly_full(self.capacity - self.end < self.segment_bytes / NEARLY_FULL_DIVISOR);
         self.group_began_in = self.segment.header.seq;
         Ok(durable)
     }
@@ -158,12 +165,18 @@ impl Writer {
     /// Makes the written batches visible to readers.
     fn index_batches(&mut self, written: Range<usize>) {
         let (mut logs, mut has_freed) = (self.shared.logs(), false);
-        let batches = self.group.batches()[written].iter().filter(|batch| !batch.is_empty());
+        let batches = self.group.batches()[written]
+            .iter()
+            .filter(|batch| !batch.is_empty());
         for (batch, (body_at, segment)) in batches.zip(self.staged_positions.drain(..)) {
             let parts = self.group.parts(batch);
             logs.apply_to_index(parts, body_at, &segment);
-            let frees_entries =
-                |part| matches!(part, &(Part::Other(Op::Compact { .. }) | Part::Log(LogOp::Remove { .. })));
+            let frees_entries = |part| {
+                matches!(
+                    part,
+                    &(Part::Other(Op::Compact { .. }) | Part::Log(LogOp::Remove { .. }))
+                )
+            };
             has_freed |= parts.iter().any(frees_entries);
         }
         drop(logs);
@@ -177,20 +190,32 @@ impl Writer {
     fn stage(&mut self, number: usize, batch: &EncodedBatch) -> Result<bool, StorageError> {
         let bytes = (batch.end - batch.start) as u64;
         let holds_entries = self.group.parts(batch).iter().any(Part::has_entries);
-        let reserved = if holds_entries { self.reserved_bytes() } else { 0 };
+        let reserved = if holds_entries {
+            self.reserved_bytes()
+        } else {
+            0
+        };
         if !self.ensure_space(bytes + reserved)? {
             return Ok(false);
         }
-        self.shared.logs().apply_to_summaries(self.group.parts(batch));
+        self.shared
+            .logs()
+            .apply_to_summaries(self.group.parts(batch));
         self.is_fresh = false;
         let position = self.position(false);
         let checksum = self.group.write_header(number, &position);
         if self.staged_bytes.is_empty() {
             self.staged_bytes = batch.start..batch.start;
         }
-        assert_eq!(self.staged_bytes.end, batch.start, "the bytes of one write are contiguous");
+        assert_eq!(
+            self.staged_bytes.end, batch.start,
+            "the bytes of one write are contiguous"
+        );
         self.staged_bytes.end = batch.end;
-        self.staged_positions.push((position.offset + batch::HEADER_BYTES as u64, self.segment.clone()));
+        self.staged_positions.push((
+            position.offset + batch::HEADER_BYTES as u64,
+            self.segment.clone(),
+        ));
         self.advance(bytes, checksum);
         Ok(true)
     }
@@ -236,7 +261,9 @@ impl Writer {
         let (file, path) = (&self.file, &self.segment.path);
         let wanted = self.end + bytes + 2 * EMPTY_BATCH_BYTES;
         let step = EXTENSION_BYTES.min(self.segment_bytes);
-        let capacity = wanted.max(self.capacity + step).next_multiple_of(PAGE_BYTES);
+        let capacity = wanted
+            .max(self.capacity + step)
+            .next_multiple_of(PAGE_BYTES);
         let zeros = vec![0; EXTENSION_BYTES.min(capacity - self.capacity) as usize];
         let mut filled = self.capacity;
         while filled < capacity {
@@ -262,7 +289,10 @@ impl Writer {
 
     /// Stages a batch that the writer generates itself, such as a checkpoint or an end marker.
     fn stage_internal_batch(&mut self, sections: &[Section], padding: usize, is_end: bool) {
-        assert!(self.staged_bytes.is_empty(), "the writer's own batches must precede the staged batches");
+        assert!(
+            self.staged_bytes.is_empty(),
+            "the writer's own batches must precede the staged batches"
+        );
         let before = self.buffer.len();
         let checksum = batch::encode(sections, padding, &self.position(is_end), &mut self.buffer);
         self.advance((self.buffer.len() - before) as u64, checksum);
@@ -280,7 +310,11 @@ impl Writer {
             is_end,
             ..BatchHeader::default()
         };
-        BatchPosition { seed: self.segment.seed, offset: self.end, header }
+        BatchPosition {
+            seed: self.segment.seed,
+            offset: self.end,
+            header,
+        }
     }
 
     /// Advances the end of the log past a staged batch of `bytes` bytes with the header checksum `checksum`.
@@ -288,7 +322,10 @@ impl Writer {
         self.prev_checksum = checksum;
         self.end += bytes;
         self.next_batch += 1;
-        assert!(self.end <= self.capacity, "a write must end within the durable length of the file");
+        assert!(
+            self.end <= self.capacity,
+            "a write must end within the durable length of the file"
+        );
     }
 
     /// Writes all staged batches. Returns `false` if the disk is full; the caller must then retry before writing anything else. The retry
@@ -317,7 +354,10 @@ impl Writer {
 
     fn write_buffers(&self, mut offset: u64) -> io::Result<()> {
         let staged_bytes = &self.group.bytes()[self.staged_bytes.clone()];
-        for chunk in [&self.buffer[..], staged_bytes].into_iter().filter(|chunk| !chunk.is_empty()) {
+        for chunk in [&self.buffer[..], staged_bytes]
+            .into_iter()
+            .filter(|chunk| !chunk.is_empty())
+        {
             self.file.write_at(chunk, offset)?;
             offset += chunk.len() as u64;
         }
@@ -358,7 +398,8 @@ impl Writer {
         }
         synced.map_err(StorageError::io("cannot sync", &self.segment.path))?;
         self.durable_batch = self.next_batch - 1;
-        self.shared.set_synced_position(self.segment.header.seq, self.end);
+        self.shared
+            .set_synced_position(self.segment.header.seq, self.end);
         self.unmarked_since = Some(Instant::now());
         self.after_sync();
         Ok(true)
@@ -394,7 +435,8 @@ impl Writer {
 
     /// Requests the whole next segment at once, because the current segment is full or an earlier request found no space.
     pub(crate) fn request_whole_spare(&self) {
-        self.spare.request(self.segment.header.seq + 1, self.segment_bytes);
+        self.spare
+            .request(self.segment.header.seq + 1, self.segment_bytes);
     }
 
     /// Returns how many bytes of the spare should be filled by now, so that the spare is ready when the current segment is 3/4 full.
@@ -403,6 +445,10 @@ impl Writer {
     fn spare_target_bytes(&self) -> u64 {
         let is_gradual = self.capacity.min(self.segment_bytes) >= GRADUAL_FILL_BYTES_MIN
             || self.startup_remaining().is_some_and(|rest| !rest.is_zero());
-        if is_gradual { self.end + self.end / 3 } else { self.segment_bytes }
+        if is_gradual {
+            self.end + self.end / 3
+        } else {
+            self.segment_bytes
+        }
     }
 }

@@ -34,20 +34,25 @@ pub(super) fn begin_segment(
 pub(crate) fn create_first(directory: &dyn Folder, store: StoreId) -> Result<(), StorageError> {
     let file = spare::prepare(directory, 1, segment::HEADER_BYTES)?;
     let write = || {
-        let (_, page) = begin_segment(directory, file.clone(), |salt, prepared_bytes| SegmentHeader {
-            version: segment::FORMAT_VERSION,
-            store,
-            seq: 1,
-            salt,
-            prepared_bytes,
-            first_batch: 1,
-            oldest_needed: 1,
-            ..SegmentHeader::default()
+        let (_, page) = begin_segment(directory, file.clone(), |salt, prepared_bytes| {
+            SegmentHeader {
+                version: segment::FORMAT_VERSION,
+                store,
+                seq: 1,
+                salt,
+                prepared_bytes,
+                first_batch: 1,
+                oldest_needed: 1,
+                ..SegmentHeader::default()
+            }
         })?;
         file.write_at(&page, 0)?;
         file.sync()
     };
-    write().map_err(StorageError::io("cannot begin", directory.path().join(segment::file_name(1))))
+    write().map_err(StorageError::io(
+        "cannot begin",
+        directory.path().join(segment::file_name(1)),
+    ))
 }
 
 /// A seal to write after the end of a finished segment. The seal lets recovery detect that the next segment is missing.
@@ -63,7 +68,12 @@ pub(super) struct Seal {
 impl Seal {
     /// Encodes the seal: a batch header with a number that cannot follow, which records the skipped batch as durable. If the next segment
     /// exists, recovery ignores the seal. Otherwise the seal proves that a segment is missing.
-    pub(super) fn new(segment: &Arc<Segment>, end: u64, first_of_next: u64, is_truncated: bool) -> Self {
+    pub(super) fn new(
+        segment: &Arc<Segment>,
+        end: u64,
+        first_of_next: u64,
+        is_truncated: bool,
+    ) -> Self {
         let header = BatchHeader {
             seq: first_of_next + 1,
             durable_seq: first_of_next,
@@ -71,12 +81,22 @@ impl Seal {
             ..BatchHeader::default()
         };
         let (bytes, _) = header.encode(segment.seed, end);
-        Self { segment: segment.clone(), end, bytes, is_truncated }
+        Self {
+            segment: segment.clone(),
+            end,
+            bytes,
+            is_truncated,
+        }
     }
 
     /// Rebuilds the seal of `segment` from the header of the next segment. The previous process may have exited before writing the seal.
     pub(super) fn rebuild(segment: &Arc<Segment>, next: &SegmentHeader) -> Self {
-        Self::new(segment, next.prev_end, next.prev_last_batch.saturating_add(1), true)
+        Self::new(
+            segment,
+            next.prev_end,
+            next.prev_last_batch.saturating_add(1),
+            true,
+        )
     }
 
     fn write(&self, directory: &dyn Folder) -> io::Result<()> {
@@ -92,22 +112,31 @@ impl Seal {
 impl Writer {
     /// Starts the next segment in `file`, with a checkpoint of all state that must survive the removal of older segments. All earlier
     /// batches must be synced.
-    pub(super) fn rotate(&mut self, file: Arc<dyn File>, prev_last_batch: u64) -> Result<(), StorageError> {
+    pub(super) fn rotate(
+        &mut self,
+        file: Arc<dyn File>,
+        prev_last_batch: u64,
+    ) -> Result<(), StorageError> {
         let oldest_needed = self.oldest_needed();
         let seq = self.segment.header.seq + 1;
         let (segment, page) =
-            begin_segment(&*self.directory, file.clone(), |salt, prepared_bytes| SegmentHeader {
-                version: self.format_version(),
-                store: self.store,
-                seq,
-                salt,
-                prepared_bytes,
-                prev_end: self.end,
-                prev_last_batch,
-                first_batch: self.next_batch,
-                oldest_needed,
+            begin_segment(&*self.directory, file.clone(), |salt, prepared_bytes| {
+                SegmentHeader {
+                    version: self.format_version(),
+                    store: self.store,
+                    seq,
+                    salt,
+                    prepared_bytes,
+                    prev_end: self.end,
+                    prev_last_batch,
+                    first_batch: self.next_batch,
+                    oldest_needed,
+                }
             })
-            .map_err(StorageError::io("cannot begin a segment in", self.directory.path()))?;
+            .map_err(StorageError::io(
+                "cannot begin a segment in",
+                self.directory.path(),
+            ))?;
         self.pending_seal = Some(Seal::new(&self.segment, self.end, self.next_batch, false));
         self.prev_checksum = segment.checksum;
         self.capacity = segment.header.prepared_bytes;
@@ -121,7 +150,9 @@ impl Writer {
         if !checkpoint.is_empty() {
             let bytes = batch::encoded_len(&checkpoint) as u64;
             if !self.fits(bytes) && !self.extend(bytes)? {
-                return Err(StorageError::Full { path: self.directory.path().to_owned() });
+                return Err(StorageError::Full {
+                    path: self.directory.path().to_owned(),
+                });
             }
             self.stage_internal_batch(&checkpoint, 0, false);
         }
@@ -184,7 +215,9 @@ impl Writer {
             .iter()
             .find(|segment| segment.extents.load(Relaxed) > 0)
             .map(|segment| segment.header.seq);
-        oldest.map_or(self.group_began_in, |oldest| oldest.min(self.group_began_in))
+        oldest.map_or(self.group_began_in, |oldest| {
+            oldest.min(self.group_began_in)
+        })
     }
 
     /// Removes the segments without live entries after a compaction. First records the oldest needed segment durably, so that recovery
@@ -193,7 +226,9 @@ impl Writer {
         if !self.has_compacted || !self.retry_pending_write()? {
             return Ok(());
         }
-        let oldest = lock(&self.segments).front().map_or(u64::MAX, |oldest| oldest.header.seq);
+        let oldest = lock(&self.segments)
+            .front()
+            .map_or(u64::MAX, |oldest| oldest.header.seq);
         let needed = self.oldest_needed();
         if needed > oldest {
             if !self.ensure_space(super::EMPTY_BATCH_BYTES)? {
@@ -213,14 +248,24 @@ impl Writer {
     /// Removes the segments before `oldest_needed` in the background, strictly oldest first. A newer segment may hold the truncation or
     /// overwrite that keeps an older segment's entries from reappearing.
     fn remove_before(&self, oldest_needed: u64) {
-        let (directory, segments, recycled) =
-            (self.directory.clone(), self.segments.clone(), self.recycled.clone());
+        let (directory, segments, recycled) = (
+            self.directory.clone(),
+            self.segments.clone(),
+            self.recycled.clone(),
+        );
         // Busy groups compact together, which frees all segments at once. Every file that is not recycled has to be zero-filled again.
-        let pool_files_max =
-            RECYCLED_MAX.max(if self.shared.logs().is_shared() { self.shared_segments_max } else { 0 });
+        let pool_files_max = RECYCLED_MAX.max(if self.shared.logs().is_shared() {
+            self.shared_segments_max
+        } else {
+            0
+        });
         self.shared.set_oldest_needed_segment(oldest_needed);
         // The blocks of a damaged segment may be bad, so its file is not recycled.
-        let pool_files_max = if self.shared.damage.newest_segment().is_some() { 0 } else { pool_files_max };
+        let pool_files_max = if self.shared.damage.newest_segment().is_some() {
+            0
+        } else {
+            pool_files_max
+        };
         self.background.post(move || {
             let front = || lock(&segments).front().filter(|oldest| oldest.header.seq < oldest_needed).cloned();
             while let Some(segment) = front() {

@@ -65,7 +65,9 @@ fn retry_smaller<T>(
 ) -> Result<T, StorageError> {
     loop {
         match attempt(bytes) {
-            Err(StorageError::Full { .. }) if bytes > bytes_min => bytes = (bytes / 2).max(bytes_min),
+            Err(StorageError::Full { .. }) if bytes > bytes_min => {
+                bytes = (bytes / 2).max(bytes_min)
+            }
             done => return done,
         }
     }
@@ -82,15 +84,38 @@ struct Replacement {
 
 impl Writer {
     /// Creates the writer, and durably prepares the segment in which the log continues.
-    pub(crate) fn start(resources: Resources, found: RecoveredSegments) -> Result<Self, StorageError> {
-        let Resources { directory, shared, background, spares, recycled, segment_bytes, shared_segments_max } =
-            resources;
-        let RecoveredSegments { store, segments, last, spare } = found;
+    pub(crate) fn start(
+        resources: Resources,
+        found: RecoveredSegments,
+    ) -> Result<Self, StorageError> {
+        let Resources {
+            directory,
+            shared,
+            background,
+            spares,
+            recycled,
+            segment_bytes,
+            shared_segments_max,
+        } = resources;
+        let RecoveredSegments {
+            store,
+            segments,
+            last,
+            spare,
+        } = found;
         let spare_can_wait = segment_bytes >= GRADUAL_FILL_BYTES_MIN && !spares.is_inline();
-        let spare =
-            Spare::new(directory.clone(), segment_bytes, spares, shared.clone(), recycled.clone(), spare);
-        let file =
-            last.segment.file(&*directory).map_err(StorageError::io("cannot open", &last.segment.path))?;
+        let spare = Spare::new(
+            directory.clone(),
+            segment_bytes,
+            spares,
+            shared.clone(),
+            recycled.clone(),
+            spare,
+        );
+        let file = last
+            .segment
+            .file(&*directory)
+            .map_err(StorageError::io("cannot open", &last.segment.path))?;
         let mut writer = Self {
             store,
             shared,
@@ -132,7 +157,9 @@ impl Writer {
             writer.renew_copy_guard(); // otherwise the guard is renewed together with the seal
         }
         if !writer.sync()? {
-            return Err(StorageError::Full { path: writer.directory.path().to_owned() });
+            return Err(StorageError::Full {
+                path: writer.directory.path().to_owned(),
+            });
         }
         Ok(writer)
     }
@@ -140,12 +167,17 @@ impl Writer {
     /// Returns the remaining time of the startup phase, or `None` once [`end_startup_if_due`](Self::end_startup_if_due) has ended the
     /// phase.
     pub(crate) fn startup_remaining(&self) -> Option<Duration> {
-        self.startup_ends_at.map(|until| until.saturating_duration_since(Instant::now()))
+        self.startup_ends_at
+            .map(|until| until.saturating_duration_since(Instant::now()))
     }
 
     /// Ends the startup phase if its time is up, and starts filling the spare.
     pub(crate) fn end_startup_if_due(&mut self) {
-        if self.startup_ends_at.take_if(|until| *until <= Instant::now()).is_some() {
+        if self
+            .startup_ends_at
+            .take_if(|until| *until <= Instant::now())
+            .is_some()
+        {
             self.spare.fill(self.spare_target_bytes());
         }
     }
@@ -153,7 +185,9 @@ impl Writer {
     /// Resumes the last segment, replaces it, or starts the next segment.
     fn continue_after(&mut self, last: &LastSegment) -> Result<(), StorageError> {
         let first_bytes = self.segment_bytes.min(FIRST_BYTES);
-        let oldest = lock(&self.segments).front().map_or(0, |oldest| oldest.header.seq);
+        let oldest = lock(&self.segments)
+            .front()
+            .map_or(0, |oldest| oldest.header.seq);
         // If a snapshot has replaced missing segments, only the checkpoint of a new segment records that.
         let mut is_complete = oldest <= last.oldest_needed;
         // A crash may have torn off the last segment's checkpoint. Then only older segments have the votes, and a new checkpoint must
@@ -177,7 +211,8 @@ impl Writer {
     /// Returns whether the last segment has a checkpoint, the current format version, no torn tail, and free space.
     fn is_resumable(&self, last: &LastSegment) -> bool {
         let is_current = last.segment.header.version >= segment::FORMAT_VERSION;
-        let has_space = last.end + self.reserved_bytes() + super::EMPTY_BATCH_BYTES <= last.capacity;
+        let has_space =
+            last.end + self.reserved_bytes() + super::EMPTY_BATCH_BYTES <= last.capacity;
         last.end > segment::HEADER_BYTES && is_current && !last.is_torn && has_space
     }
 
@@ -191,25 +226,35 @@ impl Writer {
         self.has_compacted = true;
         let header = self.segment.header;
         let segments = lock(&self.segments);
-        self.pending_seal = segments.iter().rev().nth(1).map(|prev| Seal::rebuild(prev, &header));
+        self.pending_seal = segments
+            .iter()
+            .rev()
+            .nth(1)
+            .map(|prev| Seal::rebuild(prev, &header));
         drop(segments);
         self.shared.set_seed(self.segment.seed);
-        self.spare.request(header.seq + 1, self.spare_target_bytes());
+        self.spare
+            .request(header.seq + 1, self.spare_target_bytes());
         // Write a new end marker: directly after the marker of a closed log, a damaged batch would look like stale data of a recycled
         // file.
         self.write_end_marker(EndMarker::Idle)
     }
 
     /// Starts a new segment after `last`. The new header records where `last` ends.
-    fn start_next_segment(&mut self, last: &LastSegment, first_bytes: u64) -> Result<(), StorageError> {
+    fn start_next_segment(
+        &mut self,
+        last: &LastSegment,
+        first_bytes: u64,
+    ) -> Result<(), StorageError> {
         let file = if let Some(ready) = self.spare.take()? {
             ready
         } else {
             let (directory, seq) = (&*self.directory, last.segment.header.seq + 1);
             // Allocate at least the checkpoint's size. A smaller segment would stay on disk, and every further start would leave another.
-            let checkpoint_bytes =
-                batch::encoded_len(&self.shared.logs().checkpoint()) as u64 + super::EMPTY_BATCH_BYTES;
-            let bytes_min = segment::HEADER_BYTES + checkpoint_bytes.next_multiple_of(segment::HEADER_BYTES);
+            let checkpoint_bytes = batch::encoded_len(&self.shared.logs().checkpoint()) as u64
+                + super::EMPTY_BATCH_BYTES;
+            let bytes_min =
+                segment::HEADER_BYTES + checkpoint_bytes.next_multiple_of(segment::HEADER_BYTES);
             retry_smaller(first_bytes.max(bytes_min), bytes_min, |bytes| {
                 spare::prepare(directory, seq, bytes)
             })?
@@ -236,10 +281,15 @@ impl Writer {
             return Ok(None);
         }
         let mut old = vec![0; last.end as usize];
-        self.file.read_at(&mut old, 0).map_err(StorageError::io("cannot read", &last.segment.path))?;
-        let bytes_min =
-            (last.end + super::RESERVED_BYTES.min(content_bytes)).next_multiple_of(PAGE_BYTES) + PAGE_BYTES;
-        match retry_smaller(bytes, bytes_min.min(bytes), |bytes| self.copy(last, &old, bytes)) {
+        self.file
+            .read_at(&mut old, 0)
+            .map_err(StorageError::io("cannot read", &last.segment.path))?;
+        let bytes_min = (last.end + super::RESERVED_BYTES.min(content_bytes))
+            .next_multiple_of(PAGE_BYTES)
+            + PAGE_BYTES;
+        match retry_smaller(bytes, bytes_min.min(bytes), |bytes| {
+            self.copy(last, &old, bytes)
+        }) {
             Err(StorageError::Full { .. }) => Ok(None),
             copied => copied,
         }
@@ -248,37 +298,55 @@ impl Writer {
     /// Returns whether a rename replaces a file atomically. On FAT a power failure may lose both files. On an SMB share, if another
     /// program has the old file open, Linux deletes that file and then cannot reuse its name.
     fn replaces_safely(&self) -> Result<bool, StorageError> {
-        let volume =
-            self.directory.volume().map_err(StorageError::io("cannot stat", self.directory.path()))?;
+        let volume = self
+            .directory
+            .volume()
+            .map_err(StorageError::io("cannot stat", self.directory.path()))?;
         Ok(!volume.renumbers)
     }
 
     /// Copies the operations of the last segment, whose bytes are `old`, into one batch of a new file with the same segment number.
-    fn copy(&self, last: &LastSegment, old: &[u8], bytes: u64) -> Result<Option<Replacement>, StorageError> {
+    fn copy(
+        &self,
+        last: &LastSegment,
+        old: &[u8],
+        bytes: u64,
+    ) -> Result<Option<Replacement>, StorageError> {
         let directory = &*self.directory;
         let before = last.segment.header;
-        let allocation = Allocation::begin(directory, before.seq, bytes, None)?.fill(directory, || bytes)?;
+        let allocation =
+            Allocation::begin(directory, before.seq, bytes, None)?.fill(directory, || bytes)?;
         let (oldest_needed, first_batch) = (self.oldest_needed(), last.next_batch);
-        let begun =
-            begin_segment(directory, allocation.file().clone(), |salt, prepared_bytes| SegmentHeader {
+        let begun = begin_segment(
+            directory,
+            allocation.file().clone(),
+            |salt, prepared_bytes| SegmentHeader {
                 version: self.format_version(),
                 salt,
                 prepared_bytes,
                 first_batch,
                 oldest_needed,
                 ..before
-            });
-        let (segment, mut page) =
-            begun.map_err(StorageError::io("cannot begin a segment in", directory.path()))?;
+            },
+        );
+        let (segment, mut page) = begun.map_err(StorageError::io(
+            "cannot begin a segment in",
+            directory.path(),
+        ))?;
         let header = BatchHeader {
             seq: first_batch,
             durable_seq: last.last_batch,
             prev_checksum: segment.checksum,
-            file_pages: u32::try_from(segment.header.prepared_bytes / PAGE_BYTES).unwrap_or(u32::MAX),
+            file_pages: u32::try_from(segment.header.prepared_bytes / PAGE_BYTES)
+                .unwrap_or(u32::MAX),
             segments_needed: u32::try_from(before.seq - oldest_needed + 1).unwrap_or(0),
             ..BatchHeader::default()
         };
-        let position = BatchPosition { seed: segment.seed, offset: segment::HEADER_BYTES, header };
+        let position = BatchPosition {
+            seed: segment.seed,
+            offset: segment::HEADER_BYTES,
+            header,
+        };
         let Some(checksum) = copy_operations(old, last.segment.seed, &position, &mut page) else {
             return Ok(None);
         };
@@ -286,22 +354,44 @@ impl Writer {
         // Verify the copy by reading it as the next start would, before anything depends on it.
         let contents = Contents::read(directory, &segment, None)?;
         let bytes = page.len() as u64;
-        Ok((contents.end == bytes).then_some(Replacement { segment, allocation, contents, bytes, checksum }))
+        Ok((contents.end == bytes).then_some(Replacement {
+            segment,
+            allocation,
+            contents,
+            bytes,
+            checksum,
+        }))
     }
 
     /// Renames the copy over the last segment, and points the index and the writer at the copy.
     fn replace_last_segment(&mut self, replacement: Replacement) -> Result<(), StorageError> {
-        let Replacement { segment, allocation, mut contents, bytes, checksum } = replacement;
+        let Replacement {
+            segment,
+            allocation,
+            mut contents,
+            bytes,
+            checksum,
+        } = replacement;
         self.file = allocation.finish(&*self.directory)?;
-        let SegmentHeader { seq, first_batch, oldest_needed, .. } = segment.header;
+        let SegmentHeader {
+            seq,
+            first_batch,
+            oldest_needed,
+            ..
+        } = segment.header;
         let mut segments = lock(&self.segments);
         segments.pop_back();
-        self.pending_seal = segments.back().map(|prev| Seal::rebuild(prev, &segment.header));
+        self.pending_seal = segments
+            .back()
+            .map(|prev| Seal::rebuild(prev, &segment.header));
         segments.push_back(segment.clone());
         drop(segments);
         let mut logs = self.shared.logs();
-        let summaries =
-            |logs: &Logs| logs.iter().map(|(id, log)| (id, log.summary.clone())).collect::<Vec<_>>();
+        let summaries = |logs: &Logs| {
+            logs.iter()
+                .map(|(id, log)| (id, log.summary.clone()))
+                .collect::<Vec<_>>()
+        };
         let before = cfg!(debug_assertions).then(|| summaries(&logs));
         logs.remove_segment(seq);
         contents.replay(&segment, &mut logs);
@@ -326,7 +416,12 @@ impl Writer {
 
 /// Appends one batch with all operations of the segment bytes `old`, whose checksums use `seed`, to `out`. Returns the header's checksum,
 /// or `None` if the operations have changed since recovery.
-fn copy_operations(old: &[u8], seed: Seed, position: &BatchPosition, out: &mut Vec<u8>) -> Option<u32> {
+fn copy_operations(
+    old: &[u8],
+    seed: Seed,
+    position: &BatchPosition,
+    out: &mut Vec<u8>,
+) -> Option<u32> {
     let start = out.len();
     out.resize(start + HEADER_BYTES, 0);
     let (mut body, mut at) = (Body::default(), segment::HEADER_BYTES as usize);

@@ -34,21 +34,36 @@ fn idle_groups_pin_no_segment() {
     // A stopped group must not pin a segment either.
     host.running.remove(&3);
     let segments_max = peak_segments(&mut host, &disk, 400);
-    assert!(segments_max <= 4 && disk.bytes(segment(25)).is_none(), "{segments_max}: {:?}", segments(&disk));
-    assert_eq!(host.overdue, [], "small groups are copied without a snapshot");
+    assert!(
+        segments_max <= 4 && disk.bytes(segment(25)).is_none(),
+        "{segments_max}: {:?}",
+        segments(&disk)
+    );
+    assert_eq!(
+        host.overdue,
+        [],
+        "small groups are copied without a snapshot"
+    );
     assert!((0..4).all(|group| host.entries(group).unwrap() == entries_of(group)));
     disk.crash();
     let mut host = Host::on(&disk);
     for group in 0..4 {
         assert_eq!(host.entries(group).unwrap(), entries_of(group));
-        assert_eq!(host.restart(group).outline.hard_state.unwrap()[0], group as u8);
+        assert_eq!(
+            host.restart(group).outline.hard_state.unwrap()[0],
+            group as u8
+        );
     }
 }
 
 #[test]
 fn large_group_is_asked_for_snapshot_until_it_compacts() {
     let disk = SimulatedDisk::new(2);
-    let mut host = Host::open_in(disk.folder(DIRECTORY), small_config().shared_segments_max(8)).unwrap();
+    let mut host = Host::open_in(
+        disk.folder(DIRECTORY),
+        small_config().shared_segments_max(8),
+    )
+    .unwrap();
     host.write(1, put([entry(1, 1, 20)]));
     host.write(2, put((1..=10).map(|index| entry(index, 1, 600))));
     host.churn(BUSY, 60);
@@ -59,7 +74,10 @@ fn large_group_is_asked_for_snapshot_until_it_compacts() {
         "{:?}",
         host.overdue
     );
-    assert!(disk.bytes(segment(2)).is_some(), "the segment stays until the group has compacted");
+    assert!(
+        disk.bytes(segment(2)).is_some(),
+        "the segment stays until the group has compacted"
+    );
     host.write(2, [compact(10, 1)].into_iter().collect());
     assert!(disk.bytes(segment(2)).is_none());
     host.overdue.clear();
@@ -70,26 +88,48 @@ fn large_group_is_asked_for_snapshot_until_it_compacts() {
 #[test]
 fn simultaneous_compaction_recycles_all_freed_segments() {
     let disk = SimulatedDisk::new(2);
-    let mut host = Host::open_in(disk.folder(DIRECTORY), small_config().shared_segments_max(8)).unwrap();
+    let mut host = Host::open_in(
+        disk.folder(DIRECTORY),
+        small_config().shared_segments_max(8),
+    )
+    .unwrap();
     let mut last = 0;
     while host.overdue.is_empty() {
         last += 1;
-        [1, 2].into_iter().for_each(|group| host.write(group, put([entry(last, 1, 700)])));
+        [1, 2]
+            .into_iter()
+            .for_each(|group| host.write(group, put([entry(last, 1, 700)])));
     }
     let before = segments(&disk).len();
-    [1, 2].into_iter().for_each(|group| host.write(group, [compact(last, 1)].into_iter().collect()));
-    let recycled = disk.names(DIRECTORY).iter().filter(|name| name.ends_with(".recycled.new")).count();
+    [1, 2]
+        .into_iter()
+        .for_each(|group| host.write(group, [compact(last, 1)].into_iter().collect()));
+    let recycled = disk
+        .names(DIRECTORY)
+        .iter()
+        .filter(|name| name.ends_with(".recycled.new"))
+        .count();
     // The first segment is too short to be recycled.
-    assert!(recycled >= 7 && recycled + segments(&disk).len() <= before, "{recycled} of {before}");
+    assert!(
+        recycled >= 7 && recycled + segments(&disk).len() <= before,
+        "{recycled} of {before}"
+    );
 }
 
 #[test]
 fn uncompacted_group_with_oversized_entry_is_copied_forward() {
     let disk = SimulatedDisk::new(3);
-    let mut host = Host::open_in(disk.folder(DIRECTORY), small_config().shared_segments_max(4)).unwrap();
-    let entries: Vec<_> =
-        (1..=12).map(|index| entry(index, 1, if index == 5 { 20_000 } else { 900 })).collect();
-    entries.chunks(3).for_each(|some| host.write(2, put(some.to_vec())));
+    let mut host = Host::open_in(
+        disk.folder(DIRECTORY),
+        small_config().shared_segments_max(4),
+    )
+    .unwrap();
+    let entries: Vec<_> = (1..=12)
+        .map(|index| entry(index, 1, if index == 5 { 20_000 } else { 900 }))
+        .collect();
+    entries
+        .chunks(3)
+        .for_each(|some| host.write(2, put(some.to_vec())));
     let segments_max = peak_segments(&mut host, &disk, 600);
     assert!(segments_max <= 10, "{segments_max}");
     assert!(host.overdue.contains(&GroupId(2)));
@@ -100,9 +140,13 @@ fn uncompacted_group_with_oversized_entry_is_copied_forward() {
 /// Returns the number of segments ever started for a group that keeps 90 entries of `bytes` bytes.
 fn segments_begun_for(bytes: usize) -> u64 {
     let disk = SimulatedDisk::new(4);
-    let mut host =
-        Host::open_in(disk.folder(DIRECTORY), small_config().segment_bytes(64 << 10).shared_segments_max(4))
-            .unwrap();
+    let mut host = Host::open_in(
+        disk.folder(DIRECTORY),
+        small_config()
+            .segment_bytes(64 << 10)
+            .shared_segments_max(4),
+    )
+    .unwrap();
     (1..=90).for_each(|index| host.write(2, put([entry(index, 1, bytes)])));
     let newest = segments(&disk).pop().unwrap();
     (1..1000).find(|seq| segment(*seq) == newest).unwrap()
@@ -129,7 +173,11 @@ fn copying_ends_when_segment_removal_fails() {
     let failing = plan.clone();
     plan.listen(move |operation, _| {
         if operation == Operation::Name {
-            failing.fail(Operation::Name, 1, Failure::Error(std::io::ErrorKind::PermissionDenied));
+            failing.fail(
+                Operation::Name,
+                1,
+                Failure::Error(std::io::ErrorKind::PermissionDenied),
+            );
         }
     });
     (1..=12).for_each(|index| host.write(2, put([entry(index, 1, 3000)])));
@@ -142,8 +190,11 @@ fn copying_ends_when_segment_removal_fails() {
 #[test]
 fn full_disk_frees_segments_pinned_by_idle_groups() {
     let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
-    let mut host =
-        Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config().shared_segments_max(8)).unwrap();
+    let mut host = Host::open_in(
+        plan.over(disk.folder(DIRECTORY)),
+        small_config().shared_segments_max(8),
+    )
+    .unwrap();
     host.write(1, put([entry(1, 1, 20)]));
     plan.set_room(Some(40 << 10));
     host.churn(BUSY, 300);
@@ -187,7 +238,11 @@ fn small_groups_on_full_disk_are_copied_only_if_all_fit() {
     while host.start(1).unwrap().log.room() == DiskSpace::Ample {
         host.churn(BUSY, 1);
     }
-    assert!((1..=6).all(|group| host.overdue.contains(&GroupId(group))), "{:?}", host.overdue);
+    assert!(
+        (1..=6).all(|group| host.overdue.contains(&GroupId(group))),
+        "{:?}",
+        host.overdue
+    );
     (1..=5).for_each(|group| host.write(group, [compact(1, 1)].into_iter().collect()));
     assert!(disk.bytes(segment(2)).is_none(), "{:?}", segments(&disk));
     assert_eq!(host.entries(6).unwrap(), [entry(1, 1, 1_200)]);
@@ -205,6 +260,10 @@ fn restarts_do_not_accumulate_shared_segments() {
         disk.crash();
         host = Host::on(&disk);
     }
-    assert!(segments(&disk).len() <= 6 && disk.bytes(segment(15)).is_none(), "{:?}", segments(&disk));
+    assert!(
+        segments(&disk).len() <= 6 && disk.bytes(segment(15)).is_none(),
+        "{:?}",
+        segments(&disk)
+    );
     assert_eq!(host.entries(1).unwrap(), [entry(1, 1, 20)]);
 }

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use consensus_api::{
-    Batch, GroupId, GroupStorage, Identity, LogStorage, Recovered, SnapshotStorage, StorageError, WriteSeq,
+    Batch, GroupId, GroupStorage, Identity, LogStorage, Recovered, SnapshotStorage, StorageError,
+    WriteSeq,
 };
 use quorate_storage_file::disk::Folder;
 use quorate_storage_file::simulated::SimulatedDisk;
@@ -23,8 +24,16 @@ struct GroupWithNeighbour {
 }
 
 impl GroupWithNeighbour {
-    fn open(directory: Arc<dyn Folder>, config: FileLogConfig, group: u32) -> Result<Self, StorageError> {
-        Ok(Self { group: GroupId(group), attached: None, logs: SharedFileLog::open_in(directory, config)? })
+    fn open(
+        directory: Arc<dyn Folder>,
+        config: FileLogConfig,
+        group: u32,
+    ) -> Result<Self, StorageError> {
+        Ok(Self {
+            group: GroupId(group),
+            attached: None,
+            logs: SharedFileLog::open_in(directory, config)?,
+        })
     }
 
     fn tested_log(&self) -> &GroupLog {
@@ -68,7 +77,10 @@ impl LogStorage for GroupWithNeighbour {
 /// Creates a disk, and returns a function that opens the log of `group` on it with background threads.
 fn fresh(group: u32) -> impl FnMut() -> GroupWithNeighbour {
     let disk = SimulatedDisk::new(1);
-    move || GroupWithNeighbour::open(disk.folder(DIRECTORY), small_config().inline(false), group).unwrap()
+    move || {
+        GroupWithNeighbour::open(disk.folder(DIRECTORY), small_config().inline(false), group)
+            .unwrap()
+    }
 }
 
 #[test]

@@ -11,12 +11,20 @@ use crate::harness::*;
 
 /// Returns the minimum reader versions in the segment headers.
 fn versions(disk: &SimulatedDisk) -> BTreeSet<u8> {
-    let files = segments(disk).into_iter().filter_map(|path| disk.bytes(path));
-    files.filter(|bytes| bytes.starts_with(b"QRMWAL")).map(|bytes| bytes[10]).collect()
+    let files = segments(disk)
+        .into_iter()
+        .filter_map(|path| disk.bytes(path));
+    files
+        .filter(|bytes| bytes.starts_with(b"QRMWAL"))
+        .map(|bytes| bytes[10])
+        .collect()
 }
 
 fn contents(disk: &SimulatedDisk) -> Vec<Option<Vec<u8>>> {
-    disk.names(DIRECTORY).iter().map(|name| disk.bytes(format!("{DIRECTORY}/{name}"))).collect()
+    disk.names(DIRECTORY)
+        .iter()
+        .map(|name| disk.bytes(format!("{DIRECTORY}/{name}")))
+        .collect()
 }
 
 #[test]
@@ -31,7 +39,11 @@ fn directory_with_only_group_0_opens_as_file_log() {
     }
     assert_eq!(versions(&disk), [5].into());
     assert_holds(&disk, &batches, batches.len(), "as a single node");
-    assert!(crate::snapshots::latest(&open(&disk, inline_config()).unwrap().0).unwrap().is_some());
+    assert!(
+        crate::snapshots::latest(&open(&disk, inline_config()).unwrap().0)
+            .unwrap()
+            .is_some()
+    );
 }
 
 #[test]
@@ -42,8 +54,7 @@ fn file_log_rejects_shared_directory_without_changes() {
         for confirmed in [RecoveryMode::Strict, RecoveryMode::Quarantine] {
             let refusal = open(&disk, inline_config().confirmed(confirmed)).unwrap_err();
             assert!(matches!(refusal, StorageError::Foreign { .. }), "{refusal}");
-            let words =
-                "belongs to a host with several groups, not a single node; only the program that runs";
+            let words = "belongs to a host with several groups, not a single node; only the program that runs";
             assert!(refusal.to_string().contains(words), "{refusal}");
         }
         assert!(contents(&disk) == before);
@@ -63,11 +74,18 @@ fn file_log_rejects_shared_directory_without_changes() {
 fn three_groups(disk: &SimulatedDisk) -> usize {
     let mut host = Host::on(disk);
     for group in 0..3 {
-        host.write(group, put([entry(1, 1, 10), entry(2, 1, 10 + group as usize * 20)]));
+        host.write(
+            group,
+            put([entry(1, 1, 10), entry(2, 1, 10 + group as usize * 20)]),
+        );
         host.take_snapshot(group, 1, b"state").unwrap();
     }
     drop(host);
-    disk.bytes(segment(2)).unwrap().windows(50).position(|bytes| bytes == [3; 50]).unwrap()
+    disk.bytes(segment(2))
+        .unwrap()
+        .windows(50)
+        .position(|bytes| bytes == [3; 50])
+        .unwrap()
 }
 
 #[test]
@@ -110,6 +128,9 @@ fn unsafe_truncate_keeps_all_groups_up_to_damage() {
     disk.damage(segment(2), |bytes| bytes[at] ^= 1);
     let config = small_config().confirmed(RecoveryMode::UnsafeTruncate(store));
     let mut host = Host::open_in(disk.folder(DIRECTORY), config).unwrap();
-    assert_eq!([0, 1, 2].map(|group| host.entries(group).unwrap().len()), [2, 2, 0]);
+    assert_eq!(
+        [0, 1, 2].map(|group| host.entries(group).unwrap().len()),
+        [2, 2, 0]
+    );
     assert_eq!(host.snapshot(2).unwrap().unwrap(), b"state");
 }

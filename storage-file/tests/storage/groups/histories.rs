@@ -39,7 +39,10 @@ struct GroupsModel(BTreeMap<u32, (usize, Model)>);
 impl GroupsModel {
     fn after(steps: &[Step]) -> Self {
         let mut logs = Self(BTreeMap::new());
-        steps.iter().enumerate().for_each(|(at, step)| logs.apply(at, step));
+        steps
+            .iter()
+            .enumerate()
+            .for_each(|(at, step)| logs.apply(at, step));
         logs
     }
 
@@ -47,7 +50,10 @@ impl GroupsModel {
         match step {
             Step::Create(group) => drop(self.0.insert(*group, (at, Model::default()))),
             Step::Write(group, batch) => {
-                batch.ops().iter().for_each(|op| self.0.get_mut(group).unwrap().1.write(op));
+                batch
+                    .ops()
+                    .iter()
+                    .for_each(|op| self.0.get_mut(group).unwrap().1.write(op));
             }
             Step::Remove(group) => drop(self.0.remove(group)),
             Step::Restart(_) | Step::Snapshot(_) => {}
@@ -59,7 +65,11 @@ impl GroupsModel {
 fn history(seed: u64, count: usize) -> Vec<Step> {
     let mut prng = Prng(seed);
     let first = put([entry(1, 1, 30), entry(2, 1, 30)]);
-    let mut steps = vec![Step::Create(0), Step::Create(IDLE), Step::Write(IDLE, first)];
+    let mut steps = vec![
+        Step::Create(0),
+        Step::Create(IDLE),
+        Step::Write(IDLE, first),
+    ];
     let (mut logs, mut to_write) = (GroupsModel::after(&steps), BTreeMap::new());
     while steps.len() < count {
         let group = BUSY[prng.below(4) as usize];
@@ -68,12 +78,14 @@ fn history(seed: u64, count: usize) -> Vec<Step> {
             (_, 0 | 1) if group != 0 => Step::Remove(group),
             (_, 2) => Step::Restart(group),
             (_, 3) => Step::Snapshot(group),
-            (Some((_, log)), 4..8) => {
-                Step::Write(group, [compact(log.last().prev().0, 1)].into_iter().collect())
-            }
+            (Some((_, log)), 4..8) => Step::Write(
+                group,
+                [compact(log.last().prev().0, 1)].into_iter().collect(),
+            ),
             (Some((created_at, _)), _) => {
-                let left =
-                    to_write.entry(*created_at).or_insert_with(|| batches(prng.roll(), count).into_iter());
+                let left = to_write
+                    .entry(*created_at)
+                    .or_insert_with(|| batches(prng.roll(), count).into_iter());
                 Step::Write(group, left.next().unwrap())
             }
         };
@@ -104,23 +116,40 @@ struct HistoryRun<'a> {
 
 impl<'a> HistoryRun<'a> {
     const fn new(steps: &'a [Step], seed: u64) -> Self {
-        Self { steps, acked: 0, stores: BTreeMap::new(), snapshots: BTreeMap::new(), prng: Prng(seed) }
+        Self {
+            steps,
+            acked: 0,
+            stores: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
+            prng: Prng(seed),
+        }
     }
 
     /// Runs one incarnation: checks the recovered state, then executes up to `count` steps or until the disk fails. Panics if the log is
     /// rejected as damaged.
-    fn run_incarnation(&mut self, directory: Arc<dyn Folder>, count: usize) -> Result<Host, StorageError> {
+    fn run_incarnation(
+        &mut self,
+        directory: Arc<dyn Folder>,
+        count: usize,
+    ) -> Result<Host, StorageError> {
         let result = Host::open_in(directory, small_config()).and_then(|mut host| {
             let logs = self.check(&mut host)?;
             let steps = self.acked..self.steps.len().min(self.acked.saturating_add(count));
             let executed = self.execute(&mut host, logs, steps);
             if host.poll_storage().is_err() {
                 let refuses = |group| host.submit(group, Batch::new()).is_err();
-                assert!(BUSY.into_iter().all(refuses), "a failure poisons the logs of all groups");
+                assert!(
+                    BUSY.into_iter().all(refuses),
+                    "a failure poisons the logs of all groups"
+                );
             }
             executed.map(|()| host)
         });
-        assert!(!matches!(result, Err(StorageError::Corrupt { .. })), "{:?}", result.err());
+        assert!(
+            !matches!(result, Err(StorageError::Corrupt { .. })),
+            "{:?}",
+            result.err()
+        );
         result
     }
 
@@ -128,18 +157,28 @@ impl<'a> HistoryRun<'a> {
     fn check(&mut self, host: &mut Host) -> Result<GroupsModel, StorageError> {
         let mut found = BTreeMap::new();
         for group in host.groups().into_iter().chain([0]) {
-            found.insert(group, (host.start(group)?.recovered.clone(), host.entries(group)?));
+            found.insert(
+                group,
+                (host.start(group)?.recovered.clone(), host.entries(group)?),
+            );
         }
         // Group 0 always exists.
         self.acked = self.acked.max(1);
         let mut logs = GroupsModel::after(&self.steps[..self.acked]);
         let difference = |logs: &GroupsModel| {
             if !logs.0.keys().eq(found.keys()) {
-                return Some(format!("groups {:?} instead of {:?}", found.keys(), logs.0.keys()));
+                return Some(format!(
+                    "groups {:?} instead of {:?}",
+                    found.keys(),
+                    logs.0.keys()
+                ));
             }
             logs.0.iter().zip(found.values()).find_map(
                 |((group, (created_at, model)), (recovered, entries))| {
-                    let is_other = self.stores.get(created_at).is_some_and(|store| *store != recovered.store);
+                    let is_other = self
+                        .stores
+                        .get(created_at)
+                        .is_some_and(|store| *store != recovered.store);
                     let differs = model.difference(&recovered.outline, entries);
                     Some(format!(
                         "group {group}: {}",
@@ -158,8 +197,9 @@ impl<'a> HistoryRun<'a> {
             self.acked += 1;
         }
         for (group, (created_at, _)) in &logs.0 {
-            let snapshot_step =
-                host.snapshot(*group)?.map(|state| usize::from_le_bytes(state.try_into().unwrap()));
+            let snapshot_step = host
+                .snapshot(*group)?
+                .map(|state| usize::from_le_bytes(state.try_into().unwrap()));
             assert!(
                 snapshot_step >= self.snapshots.get(created_at).copied(),
                 "group {group} has lost a snapshot"
@@ -187,13 +227,18 @@ impl<'a> HistoryRun<'a> {
                 Step::Create(group) => {
                     let store = host.start(*group)?.recovered.store;
                     assert!(
-                        self.stores.range(..at).all(|(_, earlier)| *earlier != store),
+                        self.stores
+                            .range(..at)
+                            .all(|(_, earlier)| *earlier != store),
                         "a store ID is reused"
                     );
                     self.stores.insert(at, store);
                 }
                 Step::Write(group, batch) => {
-                    waiting.push_back((at, Receipt::Batch(*group, host.submit(*group, batch.clone())?)));
+                    waiting.push_back((
+                        at,
+                        Receipt::Batch(*group, host.submit(*group, batch.clone())?),
+                    ));
                 }
                 Step::Remove(group) => {
                     stop(host, *group, &mut waiting);
@@ -202,7 +247,9 @@ impl<'a> HistoryRun<'a> {
                 Step::Restart(group) => {
                     stop(host, *group, &mut waiting);
                     for _ in 0..POLLS_MAX {
-                        let Err(StorageError::Full { .. }) = host.start(*group) else { break };
+                        let Err(StorageError::Full { .. }) = host.start(*group) else {
+                            break;
+                        };
                     }
                     let summary = host.start(*group)?.recovered.outline.clone();
                     assert_eq!(
@@ -212,9 +259,15 @@ impl<'a> HistoryRun<'a> {
                     );
                 }
                 Step::Snapshot(group) => {
-                    waiting.push_back((at, Receipt::Batch(*group, host.submit(*group, Batch::new())?)));
+                    waiting.push_back((
+                        at,
+                        Receipt::Batch(*group, host.submit(*group, Batch::new())?),
+                    ));
                     self.wait_until_durable(host, &mut waiting)?;
-                    if host.take_snapshot(*group, at as u64, &at.to_le_bytes()).is_ok() {
+                    if host
+                        .take_snapshot(*group, at as u64, &at.to_le_bytes())
+                        .is_ok()
+                    {
                         self.snapshots.insert(logs.0[group].0, at);
                     }
                 }
@@ -267,7 +320,9 @@ impl<'a> HistoryRun<'a> {
 
     /// Executes the remaining steps without faults, and checks that all steps survive a crash.
     fn finish(&mut self, disk: &SimulatedDisk) {
-        let host = self.run_incarnation(disk.folder(DIRECTORY), usize::MAX).unwrap();
+        let host = self
+            .run_incarnation(disk.folder(DIRECTORY), usize::MAX)
+            .unwrap();
         disk.crash();
         drop(host);
         let host = self.run_incarnation(disk.folder(DIRECTORY), 0).unwrap();
@@ -276,7 +331,11 @@ impl<'a> HistoryRun<'a> {
                 .iter()
                 .any(|(group, running)| *name == format!("{group}-{}", running.recovered.store))
         };
-        assert!(snapshot_directories(disk).iter().all(exists), "{:?}", snapshot_directories(disk));
+        assert!(
+            snapshot_directories(disk).iter().all(exists),
+            "{:?}",
+            snapshot_directories(disk)
+        );
     }
 }
 
@@ -292,9 +351,16 @@ const STEPS: usize = 130;
 fn generated_history_covers_all_step_kinds() {
     let (steps, disk) = (history(0, STEPS), SimulatedDisk::new(0));
     HistoryRun::new(&steps, 0).finish(&disk);
-    assert!(disk.bytes(segment(4)).is_none(), "the idle group's entries were copied: {:?}", segments(&disk));
+    assert!(
+        disk.bytes(segment(4)).is_none(),
+        "the idle group's entries were copied: {:?}",
+        segments(&disk)
+    );
     let count = |is: fn(&Step) -> bool| steps.iter().filter(|step| is(step)).count();
-    assert!(count(|step| matches!(step, Step::Create(_))) > BUSY.len() + 3, "groups are created again");
+    assert!(
+        count(|step| matches!(step, Step::Create(_))) > BUSY.len() + 3,
+        "groups are created again"
+    );
     assert!(
         count(|step| matches!(step, Step::Restart(_))) > 1
             && count(|step| matches!(step, Step::Snapshot(_))) > 1
@@ -305,7 +371,10 @@ fn generated_history_covers_all_step_kinds() {
 fn interrupt_everywhere(seed: u64, stride: usize, volume: Volume, interrupt: fn(&SimulatedDisk)) {
     let steps = history(seed, STEPS);
     for operation in (1..).step_by(stride) {
-        let (disk, mut run) = (SimulatedDisk::new(seed << 32 | operation), HistoryRun::new(&steps, seed));
+        let (disk, mut run) = (
+            SimulatedDisk::new(seed << 32 | operation),
+            HistoryRun::new(&steps, seed),
+        );
         disk.set_volume(volume);
         println!("seed {seed}, operation {operation}");
         power_fails_in(&disk, operation);
@@ -333,7 +402,9 @@ fn power_loss_at_sampled_operations_keeps_all_groups() {
 #[ignore = "takes long"]
 fn power_loss_at_any_operation_keeps_all_groups() {
     (0..6).for_each(|seed| interrupt_everywhere(seed, 1, Volume::default(), SimulatedDisk::crash));
-    (6..8).for_each(|seed| interrupt_everywhere(seed, 1, Volume::renumbering(), SimulatedDisk::crash));
+    (6..8).for_each(|seed| {
+        interrupt_everywhere(seed, 1, Volume::renumbering(), SimulatedDisk::crash)
+    });
 }
 
 #[test]
@@ -346,8 +417,11 @@ fn groups_recovered_after_kill_survive_power_loss() {
 fn fail_everywhere(seed: u64, stride: usize, operation: Operation, failure: Failure) -> u64 {
     let (steps, mut failed_runs) = (history(seed, STEPS), 0);
     for nth in (1..).step_by(stride) {
-        let (disk, plan, mut run) =
-            (SimulatedDisk::new(nth), FaultPlan::default(), HistoryRun::new(&steps, seed));
+        let (disk, plan, mut run) = (
+            SimulatedDisk::new(nth),
+            FaultPlan::default(),
+            HistoryRun::new(&steps, seed),
+        );
         println!("seed {seed}, {failure:?} of {operation:?} {nth}");
         plan.fail(operation, nth, failure);
         let host = run.run_incarnation(plan.over(disk.folder(DIRECTORY)), usize::MAX);
@@ -387,7 +461,10 @@ fn io_error_at_any_operation_keeps_all_groups() {
         (Operation::Read, Failure::Error(other), 5),
     ]) {
         let failed_runs = fail_everywhere(seed, 1, operation, failure);
-        assert!(failed_runs >= failed_runs_min, "{operation:?} {failure:?}: {failed_runs}");
+        assert!(
+            failed_runs >= failed_runs_min,
+            "{operation:?} {failure:?}: {failed_runs}"
+        );
     }
 }
 
@@ -395,17 +472,25 @@ fn io_error_at_any_operation_keeps_all_groups() {
 fn fill_everywhere(seed: u64, stride: usize) {
     let steps = history(seed, STEPS);
     for full_at in (1..STEPS).step_by(stride) {
-        let (disk, plan, mut run) =
-            (SimulatedDisk::new(seed), FaultPlan::default(), HistoryRun::new(&steps, seed));
+        let (disk, plan, mut run) = (
+            SimulatedDisk::new(seed),
+            FaultPlan::default(),
+            HistoryRun::new(&steps, seed),
+        );
         println!("seed {seed}, full at step {full_at}");
-        let mut host = run.run_incarnation(plan.over(disk.folder(DIRECTORY)), full_at).unwrap();
+        let mut host = run
+            .run_incarnation(plan.over(disk.folder(DIRECTORY)), full_at)
+            .unwrap();
         plan.set_room_for_a_while(run.prng.below(3) * 6000, 1 + run.prng.below(40));
         if full_at % 2 == 0 {
             power_fails_in(&disk, 1 + run.prng.below(200));
         }
         let rest = full_at + 1;
         let executed = run.execute(&mut host, GroupsModel::after(&steps[..rest]), rest..STEPS);
-        assert!(executed.is_ok() || full_at % 2 == 0, "a full disk must only delay writes: {executed:?}");
+        assert!(
+            executed.is_ok() || full_at % 2 == 0,
+            "a full disk must only delay writes: {executed:?}"
+        );
         disk.crash();
         run.finish(&disk);
     }

@@ -7,8 +7,8 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use consensus_api::{
-    Batch, Entry, Generation, GroupId, GroupStorage, Index, LogReader, LogStorage, Membership, NodeId,
-    Recovered, RecoveredGroups, SnapshotMark, StorageError, WriteSeq,
+    Batch, Entry, Generation, GroupId, GroupStorage, Index, LogReader, LogStorage, Membership,
+    NodeId, Recovered, RecoveredGroups, SnapshotMark, StorageError, WriteSeq,
 };
 use futures::FutureExt;
 use quorate_storage_file::disk::{Folder, RealFolder};
@@ -19,7 +19,10 @@ use crate::harness::*;
 
 /// Returns a configuration with few small segments, so that short tests free many segments, and inline I/O for determinism.
 pub(crate) fn small_config() -> FileLogConfig {
-    FileLogConfig::default().segment_bytes(16 << 10).shared_segments_max(2).inline(true)
+    FileLogConfig::default()
+        .segment_bytes(16 << 10)
+        .shared_segments_max(2)
+        .inline(true)
 }
 
 /// A started group.
@@ -44,10 +47,18 @@ pub(crate) fn no_waker() -> Context<'static> {
 }
 
 impl Host {
-    pub(crate) fn open_in(directory: Arc<dyn Folder>, config: FileLogConfig) -> Result<Self, StorageError> {
+    pub(crate) fn open_in(
+        directory: Arc<dyn Folder>,
+        config: FileLogConfig,
+    ) -> Result<Self, StorageError> {
         let mut logs = SharedFileLog::open_in(directory, config)?;
         let recovered = logs.attach(&identity())?;
-        Ok(Self { running: BTreeMap::new(), logs, recovered, overdue: Vec::new() })
+        Ok(Self {
+            running: BTreeMap::new(),
+            logs,
+            recovered,
+            overdue: Vec::new(),
+        })
     }
 
     /// Opens the storage on a simulated disk.
@@ -69,7 +80,15 @@ impl Host {
         if !self.running.contains_key(&group) {
             let mut log = self.logs.log(GroupId(group))?;
             let recovered = log.attach(&identity())?;
-            self.running.insert(group, Running { log, recovered, submitted: 0, durable: 0 });
+            self.running.insert(
+                group,
+                Running {
+                    log,
+                    recovered,
+                    submitted: 0,
+                    durable: 0,
+                },
+            );
         }
         Ok(self.running.get_mut(&group).unwrap())
     }
@@ -98,7 +117,11 @@ impl Host {
         let running = self.running.get_mut(&group).unwrap();
         if let Poll::Ready(seq) = running.log.poll_durable(&mut no_waker()) {
             let seq = seq?.0;
-            assert!(running.durable < seq && seq <= running.submitted, "{seq} after {}", running.durable);
+            assert!(
+                running.durable < seq && seq <= running.submitted,
+                "{seq} after {}",
+                running.durable
+            );
             running.durable = seq;
         }
         Ok(running.durable)
@@ -126,14 +149,27 @@ impl Host {
         self.running.remove(&group);
         let removal = self.logs.remove(GroupId(group));
         self.poll_storage().unwrap();
-        removal.now_or_never().expect("the removal is durable").unwrap();
+        removal
+            .now_or_never()
+            .expect("the removal is durable")
+            .unwrap();
     }
 
     pub(crate) fn entries(&mut self, group: u32) -> Result<Vec<Entry>, StorageError> {
-        block_on(self.start(group)?.log.reader().read(Index::ZERO..Index(u64::MAX), usize::MAX))
+        block_on(
+            self.start(group)?
+                .log
+                .reader()
+                .read(Index::ZERO..Index(u64::MAX), usize::MAX),
+        )
     }
 
-    pub(crate) fn take_snapshot(&mut self, group: u32, index: u64, state: &[u8]) -> Result<(), StorageError> {
+    pub(crate) fn take_snapshot(
+        &mut self,
+        group: u32,
+        index: u64,
+        state: &[u8],
+    ) -> Result<(), StorageError> {
         let snapshots = self.start(group)?.log.snapshots();
         let mut writer = block_on(snapshots.begin(&mark(index)))?;
         block_on(writer.append(Bytes::copy_from_slice(state)))?;
@@ -142,14 +178,20 @@ impl Host {
 
     /// Returns the content of the group's newest snapshot.
     pub(crate) fn snapshot(&mut self, group: u32) -> Result<Option<Vec<u8>>, StorageError> {
-        let Some(reader) = block_on(self.start(group)?.log.snapshots().latest())? else { return Ok(None) };
+        let Some(reader) = block_on(self.start(group)?.log.snapshots().latest())? else {
+            return Ok(None);
+        };
         Ok(Some(block_on(reader.read_at(0, 1 << 16))?.to_vec()))
     }
 }
 
 pub(crate) fn mark(index: u64) -> SnapshotMark {
     let membership = Membership::of_voters([NodeId(1)]).unwrap();
-    SnapshotMark { index: Index(index), generation: Generation::new(1, NodeId(1)), membership }
+    SnapshotMark {
+        index: Index(index),
+        generation: Generation::new(1, NodeId(1)),
+        membership,
+    }
 }
 
 pub(crate) fn vote(number: u64) -> Batch {
@@ -158,7 +200,11 @@ pub(crate) fn vote(number: u64) -> Batch {
 
 /// Returns the names of the groups' snapshot directories.
 pub(crate) fn snapshot_directories(disk: &SimulatedDisk) -> Vec<String> {
-    disk.folder(DIRECTORY).folder("snapshots").unwrap().folders().unwrap()
+    disk.folder(DIRECTORY)
+        .folder("snapshots")
+        .unwrap()
+        .folders()
+        .unwrap()
 }
 
 /// Writes a shared log in 2 incarnations that use all features of the format. Group 9 is idle, group 3 is removed, and group 2 is removed
@@ -179,7 +225,8 @@ pub(crate) fn write_groups(open: impl Fn() -> Host) {
         host.poll_storage().unwrap();
         for group in 0..3 {
             let index = host.restart(group).outline.last().0;
-            host.take_snapshot(group, index, &[group as u8; 99]).unwrap();
+            host.take_snapshot(group, index, &[group as u8; 99])
+                .unwrap();
         }
     }
 }

@@ -59,7 +59,10 @@ fn removal_deletes_snapshots_but_not_recreated_log() {
     let mut removal = host.logs.remove(GroupId(7));
     assert_eq!(host.snapshot(7).unwrap(), None);
     host.take_snapshot(7, 3, b"new").unwrap();
-    assert!((&mut removal).now_or_never().is_none(), "the removal is not durable yet");
+    assert!(
+        (&mut removal).now_or_never().is_none(),
+        "the removal is not durable yet"
+    );
     host.write(7, put([entry(4, 1, 20)]));
     removal.now_or_never().unwrap().unwrap();
     assert!(!snapshot_directory.exists());
@@ -77,7 +80,8 @@ fn removal_undone_by_crash_discards_recreated_log() {
     host.write(7, vote(1));
     let old = host.running.remove(&7).unwrap().recovered.store;
     drop(host.logs.remove(GroupId(7)));
-    host.take_snapshot(7, 3, b"of a log that never was").unwrap();
+    host.take_snapshot(7, 3, b"of a log that never was")
+        .unwrap();
     disk.crash();
     let mut host = Host::on(&disk);
     assert_eq!(host.restart(7).store, old);
@@ -99,7 +103,10 @@ fn snapshot_of_unwritten_log_is_kept_until_removal() {
         disk.crash();
         host = Host::on(&disk);
         assert_eq!(host.groups(), [1, 7]);
-        assert_eq!((host.restart(7).store, host.snapshot(7).unwrap().unwrap()), (store, b"first".to_vec()));
+        assert_eq!(
+            (host.restart(7).store, host.snapshot(7).unwrap().unwrap()),
+            (store, b"first".to_vec())
+        );
         host.poll_storage().unwrap();
     }
     disk.crash();
@@ -132,9 +139,13 @@ fn api_misuse_is_rejected_without_affecting_other_groups() {
     assert!(refusal(block_on(host.logs.remove(GroupId(1)))).contains("stop the group first"));
     assert!(refusal(block_on(host.logs.remove(GroupId::ZERO))).contains("only with its directory"));
     assert!(
-        refusal(host.submit(2, put([entry(u64::MAX, 1, 1)])).map(drop)).contains("could not be read back")
+        refusal(host.submit(2, put([entry(u64::MAX, 1, 1)])).map(drop))
+            .contains("could not be read back")
     );
-    assert!(matches!(host.submit(2, vote(1)), Err(StorageError::Poisoned)));
+    assert!(matches!(
+        host.submit(2, vote(1)),
+        Err(StorageError::Poisoned)
+    ));
     host.remove(3);
     host.write(1, vote(2));
     assert_eq!(host.groups(), [1, 2]);

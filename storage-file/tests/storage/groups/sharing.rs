@@ -16,29 +16,50 @@ use crate::harness::*;
 #[test]
 fn one_write_and_one_sync_serve_all_groups() {
     let disk = SimulatedDisk::new(1);
-    let mut host = Host::open_in(disk.folder(DIRECTORY), small_config().segment_bytes(256 << 10)).unwrap();
+    let mut host = Host::open_in(
+        disk.folder(DIRECTORY),
+        small_config().segment_bytes(256 << 10),
+    )
+    .unwrap();
     let before = disk.counts();
     (0..200).for_each(|group| drop(host.submit(group, put([entry(1, group.into(), 50)]))));
     assert_eq!(host.durable(7).unwrap(), 0);
     host.poll_storage().unwrap();
     assert!((0..200).all(|group| host.durable(group).unwrap() == 1));
     host.write(7, Batch::new());
-    assert_eq!((disk.counts().writes - before.writes, disk.counts().syncs - before.syncs), (1, 1));
+    assert_eq!(
+        (
+            disk.counts().writes - before.writes,
+            disk.counts().syncs - before.syncs
+        ),
+        (1, 1)
+    );
 }
 
 #[test]
 fn batch_with_sequence_number_0_is_reported_durable() {
     let mut host = Host::on(&SimulatedDisk::new(1));
-    host.start(1).unwrap().log.submit(WriteSeq(0), vote(1)).unwrap();
+    host.start(1)
+        .unwrap()
+        .log
+        .submit(WriteSeq(0), vote(1))
+        .unwrap();
     host.poll_storage().unwrap();
-    assert!(matches!(host.start(1).unwrap().log.poll_durable(&mut no_waker()), Poll::Ready(Ok(WriteSeq(0)))));
+    assert!(matches!(
+        host.start(1).unwrap().log.poll_durable(&mut no_waker()),
+        Poll::Ready(Ok(WriteSeq(0)))
+    ));
 }
 
 #[test]
 fn interleaved_groups_with_same_indices_stay_separate() {
     let disk = SimulatedDisk::new(2);
     let mut host = Host::on(&disk);
-    let entries_of = |group: u32| (1..=5).map(|index| entry(index, group.into(), 10)).collect::<Vec<_>>();
+    let entries_of = |group: u32| {
+        (1..=5)
+            .map(|index| entry(index, group.into(), 10))
+            .collect::<Vec<_>>()
+    };
     for at in 0..5 {
         (0..3).for_each(|group| drop(host.submit(group, put([entries_of(group)[at].clone()]))));
     }
@@ -60,7 +81,11 @@ fn batch_waiting_for_space_is_not_reported_durable() {
     host.submit(2, put([entry(1, 1, 100_000)])).unwrap();
     host.poll_storage().unwrap();
     assert_eq!((host.durable(1).unwrap(), host.durable(2).unwrap()), (1, 0));
-    assert_ne!(host.start(3).unwrap().log.room(), DiskSpace::Ample, "the disk is full for all");
+    assert_ne!(
+        host.start(3).unwrap().log.room(),
+        DiskSpace::Ample,
+        "the disk is full for all"
+    );
     host.running.remove(&2);
     assert!(
         matches!(host.start(2), Err(StorageError::Full { .. })),
@@ -79,9 +104,12 @@ fn failed_sync_fails_every_group_with_original_error() {
     host.submit(1, vote(2)).unwrap();
     host.running.remove(&3);
     let removal = host.logs.remove(3.into());
-    for failure in
-        [host.poll_storage().err(), host.durable(1).err(), host.durable(2).err(), host.start(4).err()]
-    {
+    for failure in [
+        host.poll_storage().err(),
+        host.durable(1).err(),
+        host.durable(2).err(),
+        host.start(4).err(),
+    ] {
         assert!(failure.unwrap().to_string().contains("cannot sync"));
     }
     assert!(removal.now_or_never().unwrap().is_err());
@@ -104,7 +132,10 @@ fn groups_on_separate_threads_are_woken_and_lose_nothing() {
                 let mut batch = put([entry(index, group.into(), 300)]);
                 batch.push(compact(index - 1, 1));
                 log.submit(WriteSeq(index), batch).unwrap();
-                assert_eq!(block_on(poll_fn(|cx| log.poll_durable(cx))).unwrap(), WriteSeq(index));
+                assert_eq!(
+                    block_on(poll_fn(|cx| log.poll_durable(cx))).unwrap(),
+                    WriteSeq(index)
+                );
             }
             drop(log);
             done.send(()).unwrap();
@@ -127,13 +158,20 @@ fn groups_on_separate_threads_are_woken_and_lose_nothing() {
 fn ten_thousand_groups_share_a_few_files() {
     const GROUPS: u32 = 10_000;
     let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
-    let config = FileLogConfig::default().segment_bytes(4 << 20).shared_segments_max(2).inline(true);
+    let config = FileLogConfig::default()
+        .segment_bytes(4 << 20)
+        .shared_segments_max(2)
+        .inline(true);
     let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), config).unwrap();
     for group in 1..=GROUPS {
         let mut batch = put([entry(2, group.into(), 1)]);
-        [hard_state(group.into()), compact(1, 1), consensus_api::Op::Watermark(consensus_api::Index(2))]
-            .into_iter()
-            .for_each(|op| batch.push(op));
+        [
+            hard_state(group.into()),
+            compact(1, 1),
+            consensus_api::Op::Watermark(consensus_api::Index(2)),
+        ]
+        .into_iter()
+        .for_each(|op| batch.push(op));
         host.submit(group, batch).unwrap();
     }
     host.poll_storage().unwrap();
@@ -142,14 +180,21 @@ fn ten_thousand_groups_share_a_few_files() {
         batch.push(compact(index, 1));
         host.write(0, batch);
     }
-    assert!(disk.bytes(segment(3)).is_none() && segments(&disk).len() <= 6, "{:?}", segments(&disk));
+    assert!(
+        disk.bytes(segment(3)).is_none() && segments(&disk).len() <= 6,
+        "{:?}",
+        segments(&disk)
+    );
     assert!(plan.open_files() <= 6 && snapshot_directories(&disk).is_empty());
     assert!(disk.counts().syncs < 200, "{:?}", disk.counts());
     disk.crash();
     let mut host = Host::open_in(disk.folder(DIRECTORY), config).unwrap();
     assert!(host.groups().into_iter().eq(0..=GROUPS));
     for group in 1..=GROUPS {
-        assert_eq!(host.restart(group).outline.hard_state.unwrap()[..4], group.to_le_bytes());
+        assert_eq!(
+            host.restart(group).outline.hard_state.unwrap()[..4],
+            group.to_le_bytes()
+        );
         assert_eq!(host.entries(group).unwrap(), [entry(2, group.into(), 1)]);
     }
 }

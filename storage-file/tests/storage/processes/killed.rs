@@ -33,13 +33,19 @@ fn log_after_failed_sync_acknowledges_nothing() {
     for at in [1, 2, 3, 5, 8, 20, 60] {
         let (mut child, mut output) = start(directory.path(), Some(Failing::Syncs(at)));
         let (acked, failed) = read_acks(&mut output, usize::MAX);
-        assert!(failed.is_some_and(|failed| failed.contains("cannot")), "at sync {at}");
+        assert!(
+            failed.is_some_and(|failed| failed.contains("cannot")),
+            "at sync {at}"
+        );
         let mut rest = String::new();
         while output.read_line(&mut rest).unwrap_or(0) > 0 {}
         assert!(!rest.contains("acked"), "{rest}");
         assert!(child.wait().unwrap().success());
         let found = entries_in(directory.path());
-        assert!(found >= acked.max(previous_count), "{found} of {acked}, {previous_count}");
+        assert!(
+            found >= acked.max(previous_count),
+            "{found} of {acked}, {previous_count}"
+        );
         previous_count = found;
     }
 }

@@ -6,7 +6,9 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use consensus_api::internal::{Explain, Explanation};
-use consensus_api::{Generation, Index, LogStorage, Membership, NodeId, Op, SnapshotMark, WriteSeq};
+use consensus_api::{
+    Generation, Index, LogStorage, Membership, NodeId, Op, SnapshotMark, WriteSeq,
+};
 use serde_json::Value;
 
 use super::writer::{entries_in, entry, kill, log_config, read_acks, start};
@@ -15,7 +17,11 @@ use crate::groups::host::{Host, mark, vote};
 use crate::harness::{block_on, open_at};
 
 fn run(arguments: &[&str], directory: &Path) -> Output {
-    Command::new(env!("CARGO_BIN_EXE_quorate-log")).args(arguments).arg(directory).output().unwrap()
+    Command::new(env!("CARGO_BIN_EXE_quorate-log"))
+        .args(arguments)
+        .arg(directory)
+        .output()
+        .unwrap()
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -51,19 +57,33 @@ fn intact_log_is_verified_inspected_and_exported() {
     let (directory, count) = written_log();
     let message: Value =
         serde_json::from_slice(&run(&["verify", "--json"], directory.path()).stdout).unwrap();
-    assert_eq!((message["clean"].as_bool(), message["entries"].as_u64()), (Some(true), Some(count)));
+    assert_eq!(
+        (message["clean"].as_bool(), message["entries"].as_u64()),
+        (Some(true), Some(count))
+    );
     let exported = text(&run(&["export"], directory.path()).stdout);
-    let indices =
-        exported.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()["index"].as_u64().unwrap());
+    let indices = exported.lines().map(|line| {
+        serde_json::from_str::<Value>(line).unwrap()["index"]
+            .as_u64()
+            .unwrap()
+    });
     assert!(indices.eq(1..=count));
     let shown = text(&run(&["inspect"], directory.path()).stdout);
-    assert!(shown.starts_with("segment ") && shown.lines().count() >= 2, "{shown}");
+    assert!(
+        shown.starts_with("segment ") && shown.lines().count() >= 2,
+        "{shown}"
+    );
     let all = text(&run(&["inspect", "--records", "--json"], directory.path()).stdout);
-    let puts =
-        all.lines().filter(|line| serde_json::from_str::<Value>(line).unwrap()["record"] == "put").count();
+    let puts = all
+        .lines()
+        .filter(|line| serde_json::from_str::<Value>(line).unwrap()["record"] == "put")
+        .count();
     assert_eq!(puts as u64, count);
     let as_text = text(&run(&["inspect", "--records"], directory.path()).stdout);
-    assert!(as_text.contains("    put 1 1 commands") && as_text.contains("    hard state"), "{as_text}");
+    assert!(
+        as_text.contains("    put 1 1 commands") && as_text.contains("    hard state"),
+        "{as_text}"
+    );
 }
 
 /// Returns path, modification time and content of `path` and everything below it.
@@ -72,10 +92,16 @@ fn contents(path: &Path) -> Vec<(PathBuf, SystemTime, Vec<u8>)> {
     if path.is_file() {
         return vec![(path.to_owned(), changed, std::fs::read(path).unwrap())];
     }
-    let mut items: Vec<_> = std::fs::read_dir(path).unwrap().map(|item| item.unwrap().path()).collect();
+    let mut items: Vec<_> = std::fs::read_dir(path)
+        .unwrap()
+        .map(|item| item.unwrap().path())
+        .collect();
     items.sort();
     let within = items.iter().flat_map(|item| contents(item));
-    [(path.to_owned(), changed, Vec::new())].into_iter().chain(within).collect()
+    [(path.to_owned(), changed, Vec::new())]
+        .into_iter()
+        .chain(within)
+        .collect()
 }
 
 #[test]
@@ -91,7 +117,10 @@ fn tool_leaves_directory_unchanged() {
         for command in [&["verify"][..], &["inspect", "--records"], &["export"]] {
             let output = run(command, directory.path());
             assert!(output.status.success(), "{}", text(&output.stderr));
-            assert!(contents(directory.path()) == before, "{command:?}, without {missing:?}");
+            assert!(
+                contents(directory.path()) == before,
+                "{command:?}, without {missing:?}"
+            );
         }
     }
 }
@@ -103,8 +132,17 @@ fn broken_pipe_exits_141_without_message() {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
         let mut tool = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
-        let ended = tool.arg(command).arg(directory.path()).stdout(writer).output().unwrap();
-        assert_eq!((ended.status.code(), text(&ended.stderr)), (Some(141), String::new()), "{command}");
+        let ended = tool
+            .arg(command)
+            .arg(directory.path())
+            .stdout(writer)
+            .output()
+            .unwrap();
+        assert_eq!(
+            (ended.status.code(), text(&ended.stderr)),
+            (Some(141), String::new()),
+            "{command}"
+        );
     }
 }
 
@@ -113,14 +151,21 @@ fn broken_pipe_exits_141_without_message() {
 fn verify_torn_tail_succeeds_with_warning() {
     let torn = Path::new(env!("CARGO_MANIFEST_DIR")).join("corpus/torn");
     let message = verify(&torn);
-    assert!(message.starts_with("clean: store ") && message.contains(" 3 entries up to 3,"), "{message}");
+    assert!(
+        message.starts_with("clean: store ") && message.contains(" 3 entries up to 3,"),
+        "{message}"
+    );
     assert!(
         message.contains("\na batch at its end was being written; it was never acknowledged"),
         "{message}"
     );
     let in_json = |directory: &Path| -> (Value, Value) {
-        let message: Value = serde_json::from_slice(&run(&["verify", "--json"], directory).stdout).unwrap();
-        (message["clean"].clone(), message["unfinished_batch"].clone())
+        let message: Value =
+            serde_json::from_slice(&run(&["verify", "--json"], directory).stdout).unwrap();
+        (
+            message["clean"].clone(),
+            message["unfinished_batch"].clone(),
+        )
     };
     assert_eq!(in_json(&torn), (true.into(), true.into()));
     let whole = torn.with_file_name("compacted");
@@ -132,10 +177,16 @@ fn verify_torn_tail_succeeds_with_warning() {
 fn damaged_log_exits_1_and_inaccessible_log_exits_2() {
     let (directory, _) = written_log();
     flip_byte(&directory.path().join("0000000000000002.wal"), 4240);
-    assert!(refusal(&["verify"], directory.path()).contains("0000000000000002.wal is damaged at byte"));
+    assert!(
+        refusal(&["verify"], directory.path()).contains("0000000000000002.wal is damaged at byte")
+    );
     let empty = tempfile::tempdir().unwrap();
     assert_eq!(run(&["verify"], empty.path()).status.code(), Some(2));
-    assert_eq!(std::fs::read_dir(empty.path()).unwrap().count(), 0, "nothing is created");
+    assert_eq!(
+        std::fs::read_dir(empty.path()).unwrap().count(),
+        0,
+        "nothing is created"
+    );
     let (directory, _) = written_log();
     let _log = open_at(directory.path(), log_config()).unwrap();
     let locked = run(&["inspect"], directory.path());
@@ -151,7 +202,10 @@ fn start_error(directory: &Path) -> String {
 /// Returns the lines that the tool prints for the error of a node that starts in `directory`.
 fn exit_message_like_start(directory: &Path) -> String {
     let Explanation { cause, remedy, .. } = open_at(directory, log_config()).unwrap_err().explain();
-    format!("quorate-log: {cause}\nquorate-log: remedy: {}\n", remedy.unwrap())
+    format!(
+        "quorate-log: {cause}\nquorate-log: remedy: {}\n",
+        remedy.unwrap()
+    )
 }
 
 /// Asserts that the tool rejects the log with the same message as a starting node, and that the message contains `words`.
@@ -188,7 +242,10 @@ fn verify_copied_directory_needs_copy_flag() {
         "{message}"
     );
     assert!(!verify(directory.path()).contains("copy"));
-    assert!(run(&["export"], copied.path()).status.success(), "a copy can be exported");
+    assert!(
+        run(&["export"], copied.path()).status.success(),
+        "a copy can be exported"
+    );
 }
 
 #[test]
@@ -196,17 +253,21 @@ fn verify_missing_snapshot_fails() {
     let directory = tempfile::tempdir().unwrap();
     let (mut log, _) = open_at(directory.path(), log_config()).unwrap();
     let membership = Membership::of_voters([NodeId(1)]).unwrap();
-    let mark = SnapshotMark { index: Index(5), generation: Generation::new(1, NodeId(1)), membership };
+    let mark = SnapshotMark {
+        index: Index(5),
+        generation: Generation::new(1, NodeId(1)),
+        membership,
+    };
     let mut snapshot = block_on(log.snapshots().begin(&mark)).unwrap();
     block_on(snapshot.append(Bytes::from_static(b"a state"))).unwrap();
     block_on(snapshot.finish()).unwrap();
-    log.submit(WriteSeq(1), [Op::SnapshotMark(mark)].into_iter().collect()).unwrap();
+    log.submit(WriteSeq(1), [Op::SnapshotMark(mark)].into_iter().collect())
+        .unwrap();
     drop(log);
     verify(directory.path());
     std::fs::remove_file(directory.path().join("snapshots/0000000000000005.snap")).unwrap();
     let message = refusal(&["verify"], directory.path());
-    let expected =
-        "the log of node 1 cannot be used: it continues a snapshot of entry 5, but the newest there is of 0";
+    let expected = "the log of node 1 cannot be used: it continues a snapshot of entry 5, but the newest there is of 0";
     assert!(message.contains(expected), "{message}");
 }
 
@@ -214,7 +275,10 @@ fn verify_missing_snapshot_fails() {
 fn verify_missing_identity_fails() {
     let (directory, _) = written_log();
     std::fs::remove_file(directory.path().join("IDENTITY")).unwrap();
-    assert_rejected_like_start(directory.path(), "it is missing, though the snapshots of store");
+    assert_rejected_like_start(
+        directory.path(),
+        "it is missing, though the snapshots of store",
+    );
     std::fs::remove_file(directory.path().join("snapshots/IDENTITY")).unwrap();
     assert_rejected_like_start(directory.path(), "it is missing, though there are segments");
 }
@@ -240,7 +304,9 @@ fn verify_unsupported_version_names_the_version() {
     );
     let (directory, _) = written_log();
     let segment = directory.path().join("0000000000000002.wal");
-    change_version(&segment, &[0, 2048], 88, |versions| versions.copy_from_slice(&[1, 0, 1, 0]));
+    change_version(&segment, &[0, 2048], 88, |versions| {
+        versions.copy_from_slice(&[1, 0, 1, 0])
+    });
     assert_rejected_like_start(
         directory.path(),
         "has format version 1\nquorate-log: remedy: this program reads version 2 and later",
@@ -257,8 +323,13 @@ fn inspect_damaged_log_shows_offset_and_cause() {
     }
     // The segments after the damage are still shown.
     let shown = text(&run(&["inspect", "--batches"], directory.path()).stdout);
-    let damage_at = shown.find("  stops here: ").expect("a line reports the damage");
-    assert!(shown[damage_at..].contains("0000000000000002.wal is damaged at byte"), "{shown}");
+    let damage_at = shown
+        .find("  stops here: ")
+        .expect("a line reports the damage");
+    assert!(
+        shown[damage_at..].contains("0000000000000002.wal is damaged at byte"),
+        "{shown}"
+    );
     assert!(shown[damage_at..].contains("segment 3: "), "{shown}");
 }
 
@@ -270,17 +341,24 @@ fn verify_detects_entry_corrupted_before_write() {
     let (mut log, _) = open_at(directory.path(), log_config()).unwrap();
     let mut entries = [1, 2, 3].map(entry);
     entries[2].body = Bytes::from_static(b"another one");
-    log.submit(WriteSeq(1), entries.into_iter().map(Op::Put).collect()).unwrap();
+    log.submit(WriteSeq(1), entries.into_iter().map(Op::Put).collect())
+        .unwrap();
     drop(log);
     let message = refusal(&["verify"], directory.path());
-    assert!(message.contains("entry 3 (of 1 to 3): checksum "), "{message}");
+    assert!(
+        message.contains("entry 3 (of 1 to 3): checksum "),
+        "{message}"
+    );
 }
 
 /// Runs the tool, asserts success, and parses each output line as JSON.
 fn lines_of(arguments: &[&str], directory: &Path) -> Vec<Value> {
     let output = run(arguments, directory);
     assert!(output.status.success(), "{}", text(&output.stderr));
-    text(&output.stdout).lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    text(&output.stdout)
+        .lines()
+        .map(|line| serde_json::from_str(line).unwrap())
+        .collect()
 }
 
 #[test]
@@ -299,7 +377,10 @@ fn shared_log_is_verified_whole_and_shown_per_group() {
     // The second iteration checks the log after a start has merged all batches into one batch.
     for _ in 0..2 {
         let message = verify(directory.path());
-        assert!(message.contains(&format!("\ngroup 8: store {store}, 2 entries up to 22")), "{message}");
+        assert!(
+            message.contains(&format!("\ngroup 8: store {store}, 2 entries up to 22")),
+            "{message}"
+        );
         let message = &lines_of(&["verify", "--json"], directory.path())[0];
         let groups = message["groups"]
             .as_array()
@@ -318,19 +399,37 @@ fn shared_log_is_verified_whole_and_shown_per_group() {
                     .map(index)
                     .eq(indices.clone())
             );
-            let shown = lines_of(&["inspect", "--records", "--json", "--group", group], directory.path());
-            assert!(shown.iter().filter(|line| line["record"] == "put").map(index).eq(indices));
-            assert_eq!(shown.iter().any(|line| line["record"] == "hard state"), group == "8");
+            let shown = lines_of(
+                &["inspect", "--records", "--json", "--group", group],
+                directory.path(),
+            );
+            assert!(
+                shown
+                    .iter()
+                    .filter(|line| line["record"] == "put")
+                    .map(index)
+                    .eq(indices)
+            );
+            assert_eq!(
+                shown.iter().any(|line| line["record"] == "hard state"),
+                group == "8"
+            );
         }
         drop(Host::at(directory.path()));
     }
     for command in ["inspect", "export"] {
         let removed = run(&[command, "--group", "9"], directory.path());
-        assert!(removed.status.code() == Some(2) && text(&removed.stderr).contains("this group has no log"));
+        assert!(
+            removed.status.code() == Some(2)
+                && text(&removed.stderr).contains("this group has no log")
+        );
     }
     std::fs::remove_dir_all(directory.path().join(format!("snapshots/8-{store}"))).unwrap();
     let message = refusal(&["verify"], directory.path());
-    assert!(message.contains("in group 8, it continues a snapshot of entry 20"), "{message}");
+    assert!(
+        message.contains("in group 8, it continues a snapshot of entry 20"),
+        "{message}"
+    );
 }
 
 #[test]
@@ -338,7 +437,8 @@ fn json_flag_formats_errors_as_json() {
     let (directory, _) = written_log();
     flip_byte(&directory.path().join("IDENTITY"), 20);
     for command in ["verify", "inspect"] {
-        let message: Value = serde_json::from_str(&refusal(&[command, "--json"], directory.path())).unwrap();
+        let message: Value =
+            serde_json::from_str(&refusal(&[command, "--json"], directory.path())).unwrap();
         assert_eq!(message["error"], start_error(directory.path()));
     }
 }

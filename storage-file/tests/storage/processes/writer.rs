@@ -11,7 +11,9 @@ use quorate_storage_file::FileLogConfig;
 use quorate_storage_file::disk::RealFolder;
 use quorate_storage_file::faulty::{Failure, FaultPlan, Operation};
 
-use crate::harness::{self, durable, hard_state, open_at, open_in, poll, put, read, threaded_config};
+use crate::harness::{
+    self, durable, hard_state, open_at, open_in, poll, put, read, threaded_config,
+};
 
 const DIRECTORY: &str = "QUORATE_TEST_FOLDER";
 const FAILS_AT: &str = "QUORATE_TEST_FAILS_AT";
@@ -37,14 +39,22 @@ pub(crate) enum Failing {
 pub(crate) fn start(directory: &Path, failing: Option<Failing>) -> (Child, BufReader<ChildStdout>) {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
-        .args(["processes::writer::child_process_writes_until_killed_or_failed", "--exact", "--nocapture"])
+        .args([
+            "processes::writer::child_process_writes_until_killed_or_failed",
+            "--exact",
+            "--nocapture",
+        ])
         .env(DIRECTORY, directory);
     match failing {
         Some(Failing::Syncs(at)) => drop(command.env(FAILS_AT, format!("sync {at}"))),
         Some(Failing::Reads(at)) => drop(command.env(FAILS_AT, format!("read {at}"))),
         None => {}
     }
-    let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let mut child = command
+        .stdout(Stdio::piped())
+        .stderr(Stdio::null())
+        .spawn()
+        .unwrap();
     let output = BufReader::new(child.stdout.take().unwrap());
     (child, output)
 }
@@ -58,7 +68,12 @@ pub(crate) fn kill(child: &mut Child) {
 /// Reads up to `lines_max` lines of the child's output. Returns the last acknowledged index, and the failure line if there is one.
 pub(crate) fn read_acks(output: &mut impl BufRead, lines_max: usize) -> (u64, Option<String>) {
     let mut acked = 0;
-    for line in output.lines().map_while(Result::ok).filter(|line| line.contains(':')).take(lines_max) {
+    for line in output
+        .lines()
+        .map_while(Result::ok)
+        .filter(|line| line.contains(':'))
+        .take(lines_max)
+    {
         match line.split_once("acked: ") {
             Some((_, number)) => acked = number.parse().unwrap(),
             None if line.contains("failed: ") => return (acked, Some(line)),
@@ -85,15 +100,22 @@ pub(crate) fn entries_in(directory: &Path) -> u64 {
 /// Entry point of the child process. Does nothing unless it was spawned by [`start`].
 #[test]
 fn child_process_writes_until_killed_or_failed() {
-    let Ok(directory) = std::env::var(DIRECTORY) else { return };
+    let Ok(directory) = std::env::var(DIRECTORY) else {
+        return;
+    };
     let plan = FaultPlan::default();
     let directory = plan.over(Arc::new(RealFolder::open(Path::new(&directory)).unwrap()));
     let mut out = std::io::stdout();
     let fails = std::env::var(FAILS_AT).unwrap_or_default();
-    let number = |kind| fails.strip_prefix(kind).map(|number| number.parse::<u64>().unwrap());
+    let number = |kind| {
+        fails
+            .strip_prefix(kind)
+            .map(|number| number.parse::<u64>().unwrap())
+    };
     // Fail the following operations too: a single failure may only hit the preallocation of the next segment.
     let fail = |operation, at| {
-        (at..at + 1000).for_each(|nth| plan.fail(operation, nth, Failure::Error(std::io::ErrorKind::Other)));
+        (at..at + 1000)
+            .for_each(|nth| plan.fail(operation, nth, Failure::Error(std::io::ErrorKind::Other)));
     };
     if let Some(at) = number("read ") {
         fail(Operation::Read, at);

@@ -20,7 +20,13 @@ fn led<S: Subject>(count: u64) -> impl Iterator<Item = Members<S>> {
 pub fn member_with_new_disk_has_its_progress_reset<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.propose(1);
-    let on_disk = |store| cluster.founders.clone().with_store(NodeId(3), StoreId(store)).expect("a member");
+    let on_disk = |store| {
+        cluster
+            .founders
+            .clone()
+            .with_store(NodeId(3), StoreId(store))
+            .expect("a member")
+    };
     let (first, second) = (on_disk(7), on_disk(8));
     let change = cluster.change_to(1, first);
     cluster.run(Duration::from_secs(1));
@@ -42,20 +48,41 @@ pub fn new_member_never_catching_up_is_not_promoted<S: Subject>() {
         let change = cluster.change(1, &requested, &[]);
         cluster.propose(1);
         cluster.run_without(long, &[new_member]);
-        assert_eq!(cluster.commit(1), cluster.last(1), "the other members commit");
+        assert_eq!(
+            cluster.commit(1),
+            cluster.last(1),
+            "the other members commit"
+        );
         let membership = cluster.engine(1).membership();
-        assert_eq!((cluster.voters(1), membership.learners()), (old.clone(), &[NodeId(new_member)][..]));
-        cluster.run_without((6 * timing().election_timeout_max).saturating_sub(long), &[new_member]);
+        assert_eq!(
+            (cluster.voters(1), membership.learners()),
+            (old.clone(), &[NodeId(new_member)][..])
+        );
+        cluster.run_without(
+            (6 * timing().election_timeout_max).saturating_sub(long),
+            &[new_member],
+        );
         let refusal = Refusal::NotCaughtUp(NodeId(new_member));
-        assert_eq!(cluster.outcomes(1, change)[1..], [Outcome::Refused(refusal)]);
+        assert_eq!(
+            cluster.outcomes(1, change)[1..],
+            [Outcome::Refused(refusal)]
+        );
         assert_eq!(
             cluster.engine(1).membership(),
             &cluster.founders,
             "the new member is no longer a learner"
         );
         cluster.run_without(2 * timing().heartbeat, &[new_member]);
-        let is_undone = |id: &u64| cluster.engine(*id).membership().has_same_members(&cluster.founders);
-        assert!(old.iter().all(is_undone), "the followers also remove the new member");
+        let is_undone = |id: &u64| {
+            cluster
+                .engine(*id)
+                .membership()
+                .has_same_members(&cluster.founders)
+        };
+        assert!(
+            old.iter().all(is_undone),
+            "the followers also remove the new member"
+        );
         let again = cluster.change(1, &requested, &[]);
         cluster.run(long);
         assert!(cluster.is_completed(1, again));
@@ -73,7 +100,10 @@ pub fn leader_removal_completes_after_successor_campaigns<S: Subject>() {
         cluster.turn_until_completed(1, removal, between_rounds);
         cluster.crash(1);
         cluster.settle_without(&[1]);
-        assert!(matches!(cluster.leader(), Some(2 | 3)), "a successor is elected without a timeout");
+        assert!(
+            matches!(cluster.leader(), Some(2 | 3)),
+            "a successor is elected without a timeout"
+        );
     }
 }
 
@@ -91,10 +121,14 @@ pub fn invalid_change_is_refused_with_reason<S: Subject>() {
         assert!(refusal(&mut cluster, 1, learners).contains("without voters"));
         assert!(refusal(&mut cluster, 1, joint).contains("without outgoing voters"));
         let same = cluster.change_to(1, voters(1..=3));
-        assert!(cluster.is_completed(1, same), "a change to the current membership completes at once");
+        assert!(
+            cluster.is_completed(1, same),
+            "a change to the current membership completes at once"
+        );
         let change = cluster.change_to(1, voters(1..=4));
         assert!(
-            refusal(&mut cluster, 1, voters([1, 2])).contains("another membership change is in progress")
+            refusal(&mut cluster, 1, voters([1, 2]))
+                .contains("another membership change is in progress")
         );
         cluster.run(Duration::from_secs(3));
         assert!(cluster.is_completed(1, change));

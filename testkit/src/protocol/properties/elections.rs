@@ -21,11 +21,18 @@ pub fn leader_with_hung_disk_is_replaced<S: Subject>() {
     cluster.hung.insert(1);
     cluster.propose(1);
     cluster.run(2 * timing().election_timeout_max);
-    let leader = cluster.leader().filter(|leader| *leader != 1).expect("another member is the leader");
+    let leader = cluster
+        .leader()
+        .filter(|leader| *leader != 1)
+        .expect("another member is the leader");
     let round = cluster.round(leader);
     cluster.run(Duration::from_secs(10));
     let leader = cluster.leader().expect("there is still a leader");
-    assert_eq!(cluster.round(leader), round, "the old leader causes no further election");
+    assert_eq!(
+        cluster.round(leader),
+        round,
+        "the old leader causes no further election"
+    );
 }
 
 /// Checks that a restarted majority does not depose a live leader whose heartbeats have not reached it yet.

@@ -32,11 +32,19 @@ pub fn lease_expires_after_election_timeout_minus_drift<S: Subject>() {
     cluster.advance(1, timing().election_timeout_min * 899 / 1000);
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));
     cluster.advance(1, timing().election_timeout_min / 1000);
-    assert_eq!(cluster.lease_read(1, 2), None, "the lease has expired, so the read needs a quorum");
+    assert_eq!(
+        cluster.lease_read(1, 2),
+        None,
+        "the lease has expired, so the read needs a quorum"
+    );
     cluster.settle();
     assert_eq!(cluster.answer(1, 2), Some(Ok(1)));
     cluster.run(Duration::from_secs(5));
-    assert_eq!(cluster.lease_read(1, 3), Some(Ok(1)), "heartbeats renew the lease");
+    assert_eq!(
+        cluster.lease_read(1, 3),
+        Some(Ok(1)),
+        "heartbeats renew the lease"
+    );
 }
 
 /// Checks that a late heartbeat response does not extend the lease, which starts when the heartbeat is sent (tikv#964, jraft#24).
@@ -69,7 +77,10 @@ pub fn lease_of_leader_reported_down_delays_election<S: Subject>() {
     let mut cluster = leased::<S>();
     for id in [2, 3] {
         let member = cluster.member_mut(id);
-        member.engine.iter_mut().for_each(|engine| engine.record_down(member.now, NodeId(1)));
+        member
+            .engine
+            .iter_mut()
+            .for_each(|engine| engine.record_down(member.now, NodeId(1)));
     }
     cluster.run_without(timing().election_timeout_min / 2, &[1]);
     assert_eq!(cluster.lease_read(1, 1), Some(Ok(1)));

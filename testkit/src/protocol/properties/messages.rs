@@ -18,14 +18,26 @@ pub fn encode(message: &impl Message) -> Bytes {
 /// A failure means that old and new builds can no longer communicate. Raise `PROTOCOL_VERSION`, and add the new bytes beside the old bytes.
 pub fn assert_golden_bytes<M: Message + PartialEq + Debug>(messages: &[M], golden: &[&str]) {
     assert_eq!(PROTOCOL_VERSION, 1, "these bytes are those of version 1");
-    let bytes: Vec<_> = messages.iter().map(|message| format!("{:x}", encode(message))).collect();
-    let golden: Vec<String> = golden.iter().map(|bytes| bytes.split_whitespace().collect()).collect();
+    let bytes: Vec<_> = messages
+        .iter()
+        .map(|message| format!("{:x}", encode(message)))
+        .collect();
+    let golden: Vec<String> = golden
+        .iter()
+        .map(|bytes| bytes.split_whitespace().collect())
+        .collect();
     assert_eq!(bytes, golden);
     // Every kind that the decoder knows must have golden bytes.
     for kind in 0..=u8::MAX {
         let noise = Bytes::from([&[kind][..], &[0; 100]].concat());
         let is_known = M::decode(noise) != Err(MessageError("its kind is unknown"));
-        assert_eq!(is_known, golden.iter().any(|bytes| bytes.starts_with(&format!("{kind:02x}"))), "{kind}");
+        assert_eq!(
+            is_known,
+            golden
+                .iter()
+                .any(|bytes| bytes.starts_with(&format!("{kind:02x}"))),
+            "{kind}"
+        );
     }
 }
 
@@ -36,7 +48,10 @@ pub fn assert_strict_decoding<M: Message + PartialEq + Debug>(messages: &[M]) {
         let bytes = encode(message);
         assert_eq!(M::decode(bytes.clone()).as_ref(), Ok(message));
         for cut in 0..bytes.len() {
-            assert!(M::decode(bytes.slice(..cut)).is_err(), "{message:?} cut at {cut}");
+            assert!(
+                M::decode(bytes.slice(..cut)).is_err(),
+                "{message:?} cut at {cut}"
+            );
         }
         assert!(M::decode([&bytes[..], &[0]].concat().into()).is_err());
         for at in 0..bytes.len() {

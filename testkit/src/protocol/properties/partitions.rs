@@ -14,11 +14,28 @@ pub fn star_topology_has_stable_leader<S: Subject>() {
             cluster.elect(2);
             let star = Links::star(1, 2..=count);
             let (leader, took) = cluster.until_committed(&star).expect("there is a leader");
-            println!("engine {}, quorum loss, {count}: {leader} leads after {took:?}", S::Engine::NAME);
-            assert_eq!(leader, if count == 3 { 2 } else { 1 }, "of five, only the hub reaches three");
+            println!(
+                "engine {}, quorum loss, {count}: {leader} leads after {took:?}",
+                S::Engine::NAME
+            );
+            assert_eq!(
+                leader,
+                if count == 3 { 2 } else { 1 },
+                "of five, only the hub reaches three"
+            );
             let soon = took <= timing().heartbeat;
-            assert!(if count == 3 { soon } else { two_timeouts().contains(&took) }, "{took:?}");
-            assert!(leader == 2 || cluster.role(2) != Role::Leader, "a leader without a quorum steps down");
+            assert!(
+                if count == 3 {
+                    soon
+                } else {
+                    two_timeouts().contains(&took)
+                },
+                "{took:?}"
+            );
+            assert!(
+                leader == 2 || cluster.role(2) != Role::Leader,
+                "a leader without a quorum steps down"
+            );
             cluster.assert_stays(&star, leader);
         }
     }
@@ -32,13 +49,26 @@ pub fn chain_topology_has_stable_leader<S: Subject>() {
             cluster.elect(1);
             let chain = Links::chain(count);
             let (leader, took) = cluster.until_committed(&chain).expect("there is a leader");
-            println!("engine {}, chained, {count}: {leader} leads after {took:?}", S::Engine::NAME);
+            println!(
+                "engine {}, chained, {count}: {leader} leads after {took:?}",
+                S::Engine::NAME
+            );
             assert_eq!(leader, if count == 3 { 1 } else { 4 });
             let soon = took <= timing().heartbeat;
-            assert!(if count == 3 { soon } else { one_timeout().contains(&took) }, "{took:?}");
+            assert!(
+                if count == 3 {
+                    soon
+                } else {
+                    one_timeout().contains(&took)
+                },
+                "{took:?}"
+            );
             cluster.assert_stays(&chain, leader);
             // Without holes, only the leader sends entries, so a member that does not reach the leader lags.
-            let far = cluster.ids().into_iter().filter(|id| leader.abs_diff(*id) > 1);
+            let far = cluster
+                .ids()
+                .into_iter()
+                .filter(|id| leader.abs_diff(*id) > 1);
             let lags = |id| cluster.commit(id) < cluster.commit(leader);
             assert!(S::Engine::CAPABILITIES.holes || far.into_iter().all(lags));
         }

@@ -14,7 +14,11 @@ pub fn read_waits_for_quorum_contacted_after_it_began<S: Subject>() {
     let earlier = cluster.take(is::<S>(Kind::Heard));
     cluster.read(1, 1);
     earlier.iter().for_each(|packet| cluster.deliver(packet));
-    assert_eq!(cluster.answer(1, 1), None, "responses to earlier heartbeats must not confirm the read");
+    assert_eq!(
+        cluster.answer(1, 1),
+        None,
+        "responses to earlier heartbeats must not confirm the read"
+    );
     cluster.settle_without(&[3]);
     assert_eq!(cluster.answer(1, 1), Some(Ok(2)));
     cluster.read(2, 2);
@@ -24,7 +28,11 @@ pub fn read_waits_for_quorum_contacted_after_it_began<S: Subject>() {
 /// Checks that a lease read falls back to a quorum read if leases are disabled.
 pub fn lease_read_without_leases_asks_a_quorum<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
-    assert_eq!(cluster.lease_read(1, 1), None, "a quorum has yet to confirm");
+    assert_eq!(
+        cluster.lease_read(1, 1),
+        None,
+        "a quorum has yet to confirm"
+    );
     cluster.settle();
     assert_eq!(cluster.answer(1, 1), Some(Ok(1)));
     assert_eq!(cluster.lease_read(2, 2), Some(Err(Refusal::NotLeader)));
@@ -61,7 +69,11 @@ pub fn read_on_new_leader_waits_for_first_commit<S: Subject>() {
     for _ in 0..5 {
         cluster.deliver_only(|packet| packet.to != 1 && !is_entries(packet));
     }
-    assert_eq!(cluster.answer(2, 1), None, "a quorum has confirmed, and the entry is not committed");
+    assert_eq!(
+        cluster.answer(2, 1),
+        None,
+        "a quorum has confirmed, and the entry is not committed"
+    );
     cluster.settle_without(&[1]);
     assert_eq!(cluster.answer(2, 1), Some(Ok(3)));
 }

@@ -8,7 +8,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use consensus_api::{
-    Engine, Entry, EntryKind, FlowLimits, Generation, Index, Membership, NodeId, Outcome, ProposalId,
+    Engine, Entry, EntryKind, FlowLimits, Generation, Index, Membership, NodeId, Outcome,
+    ProposalId,
 };
 
 use crate::protocol::{Cluster, timing};
@@ -86,13 +87,29 @@ impl<E: Engine> Schedule<E> {
     fn new(seed: u64, odds: Odds, draw_options: impl Fn(Plan) -> E::Options) -> Self {
         let voters = [1, 2, 3, 3, 4, 5, 5][seed as usize % 7];
         let last = voters + seed / 7 % 2;
-        let initial_members = Membership::new((1..=voters).map(NodeId), [], (voters + 1..=last).map(NodeId));
+        let initial_members = Membership::new(
+            (1..=voters).map(NodeId),
+            [],
+            (voters + 1..=last).map(NodeId),
+        );
         // In 2 of 3 schedules, further nodes wait to be added.
-        let joining = if E::CAPABILITIES.membership_change { seed % 3 } else { 0 };
+        let joining = if E::CAPABILITIES.membership_change {
+            seed % 3
+        } else {
+            0
+        };
         let leases = E::CAPABILITIES.leader && seed % 4 == 1;
-        let plan = Plan { seed, voters: Some(voters).filter(|_| joining == 0), leases, odds };
-        let mut cluster =
-            Cluster::with_options(initial_members.expect("a few members"), draw_options(plan), seed);
+        let plan = Plan {
+            seed,
+            voters: Some(voters).filter(|_| joining == 0),
+            leases,
+            odds,
+        };
+        let mut cluster = Cluster::with_options(
+            initial_members.expect("a few members"),
+            draw_options(plan),
+            seed,
+        );
         cluster.limits = FlowLimits {
             inflight_frames_max: 1 + seed as usize % 4,
             inflight_bytes_max: 300 + 100 * (seed as usize % 5),
@@ -125,7 +142,10 @@ impl<E: Engine> Schedule<E> {
                 match (self.admin_requests.get_mut(&proposal), outcome) {
                     (Some(_), Outcome::Accepted(_)) => {}
                     (Some(has_ended), _) => {
-                        assert!(!std::mem::replace(has_ended, true), "seed {seed}: {proposal:?} ends once");
+                        assert!(
+                            !std::mem::replace(has_ended, true),
+                            "seed {seed}: {proposal:?} ends once"
+                        );
                         self.stats.admin_requests_done += u64::from(outcome == Outcome::Completed);
                     }
                     (None, Outcome::Accepted(at)) => drop(self.accepted.insert(proposal, at)),
@@ -133,10 +153,16 @@ impl<E: Engine> Schedule<E> {
                 }
             }
             for (read, response) in member.reads.drain(..) {
-                let floor = self.read_index_bounds.remove(&(*id, read.0)).expect("a read is answered once");
+                let floor = self
+                    .read_index_bounds
+                    .remove(&(*id, read.0))
+                    .expect("a read is answered once");
                 if let Ok(index) = response {
                     self.stats.reads += 1;
-                    assert!(index >= floor, "seed {seed}: node {id} reads at {index}, below {floor}");
+                    assert!(
+                        index >= floor,
+                        "seed {seed}: node {id} reads at {index}, below {floor}"
+                    );
                 }
             }
         }
@@ -164,9 +190,12 @@ impl<E: Engine> Schedule<E> {
                 break;
             }
         }
-        let leader = self.leader().unwrap_or_else(|| panic!("seed {}: no leader", self.plan.seed));
+        let leader = self
+            .leader()
+            .unwrap_or_else(|| panic!("seed {}: no leader", self.plan.seed));
         self.cluster.propose(leader);
-        self.read_index_bounds.insert((leader, u64::MAX), self.highest_commit());
+        self.read_index_bounds
+            .insert((leader, u64::MAX), self.highest_commit());
         self.cluster.read(leader, u64::MAX);
         self.cluster.run(timing().heartbeat * 5);
         self.collect_outcomes();
@@ -178,29 +207,46 @@ impl<E: Engine> Schedule<E> {
             self.cluster.run(Duration::from_secs(1));
             self.collect_outcomes();
         }
-        let statuses = self.cluster.ids().into_iter().map(|id| self.cluster.engine(id).standing());
+        let statuses = self
+            .cluster
+            .ids()
+            .into_iter()
+            .map(|id| self.cluster.engine(id).standing());
         let statuses: Vec<_> = statuses.collect();
-        assert!(self.has_converged(), "seed {}: the logs do not converge: {statuses:?}", self.plan.seed);
+        assert!(
+            self.has_converged(),
+            "seed {}: the logs do not converge: {statuses:?}",
+            self.plan.seed
+        );
     }
 
     /// Returns the leader, or node 1 for a leaderless engine.
     fn leader(&self) -> Option<u64> {
-        if E::CAPABILITIES.leader { self.cluster.leader() } else { Some(1) }
+        if E::CAPABILITIES.leader {
+            self.cluster.leader()
+        } else {
+            Some(1)
+        }
     }
 
     fn has_converged(&self) -> bool {
-        let Some(leader) = self.leader() else { return false };
+        let Some(leader) = self.leader() else {
+            return false;
+        };
         let (leading, membership) = {
             let engine = self.cluster.engine(leader);
             (engine.standing(), engine.membership())
         };
-        let mut statuses = membership.members().map(|node| self.cluster.engine(node.0).standing());
+        let mut statuses = membership
+            .members()
+            .map(|node| self.cluster.engine(node.0).standing());
         !membership.is_joint()
             && statuses.all(|status| {
                 let follows = !E::CAPABILITIES.leader || status.leader == leading.leader;
                 // With holes, values that no member reported may remain above the last slot.
                 let ends_alike = E::CAPABILITIES.holes || status.last == leading.last;
-                let agrees = (status.commit, status.generation) == (leading.last, leading.generation);
+                let agrees =
+                    (status.commit, status.generation) == (leading.last, leading.generation);
                 follows && ends_alike && agrees
             })
     }
@@ -208,18 +254,33 @@ impl<E: Engine> Schedule<E> {
     /// Returns an accepted proposal that has no outcome yet.
     fn pending_proposal(&self) -> Option<ProposalId> {
         let members = || self.cluster.members.values();
-        let settled = members().flat_map(|member| &member.settled).map(|(generation, _)| *generation);
-        let newest = settled.chain(members().map(|member| member.given_up)).max().unwrap_or_default();
-        let commands = self.cluster.committed.values().filter(|entry| entry.kind == EntryKind::Commands);
+        let settled = members()
+            .flat_map(|member| &member.settled)
+            .map(|(generation, _)| *generation);
+        let newest = settled
+            .chain(members().map(|member| member.given_up))
+            .max()
+            .unwrap_or_default();
+        let commands = self
+            .cluster
+            .committed
+            .values()
+            .filter(|entry| entry.kind == EntryKind::Commands);
         let committed: BTreeSet<_> = commands.map(|entry| entry.proposal).collect();
-        let open = self.accepted.iter().filter(|(_, generation)| **generation >= newest);
-        open.map(|(proposal, _)| *proposal).find(|it| !committed.contains(it) && !self.forgotten.contains(it))
+        let open = self
+            .accepted
+            .iter()
+            .filter(|(_, generation)| **generation >= newest);
+        open.map(|(proposal, _)| *proposal)
+            .find(|it| !committed.contains(it) && !self.forgotten.contains(it))
     }
 
     /// Checks that every request has ended, with exactly one outcome.
     fn check_outcomes(&self) {
         let (seed, committed) = (self.plan.seed, &self.cluster.committed);
-        let commands = committed.values().filter(|entry| entry.kind == EntryKind::Commands);
+        let commands = committed
+            .values()
+            .filter(|entry| entry.kind == EntryKind::Commands);
         let mut committed_proposals = BTreeSet::new();
         for entry in commands {
             assert!(
@@ -232,13 +293,24 @@ impl<E: Engine> Schedule<E> {
             panic!("seed {seed}: {proposal:?} is left hanging");
         }
         let refused = self.refused.intersection(&committed_proposals).next();
-        assert_eq!(refused, None, "seed {seed}: a refused proposal is committed");
-        for (generation, commit) in self.cluster.members.values().flat_map(|member| &member.settled) {
+        assert_eq!(
+            refused, None,
+            "seed {seed}: a refused proposal is committed"
+        );
+        for (generation, commit) in self
+            .cluster
+            .members
+            .values()
+            .flat_map(|member| &member.settled)
+        {
             let mut later = committed.range(commit.next()..);
             let keeps = later.all(|(_, entry)| entry.generation >= *generation);
             assert!(keeps, "seed {seed}: {generation} was settled at {commit}");
         }
-        assert!(self.read_index_bounds.is_empty(), "seed {seed}: reads are left hanging");
+        assert!(
+            self.read_index_bounds.is_empty(),
+            "seed {seed}: reads are left hanging"
+        );
     }
 }
 
@@ -262,22 +334,44 @@ pub fn check_all_properties<E: Engine>(odds: Odds, draw_options: impl Fn(Plan) -
         total.invariants += cluster.laws;
         total.crashes += stats.crashes;
         total.cuts += stats.cuts;
-        let rounds = cluster.proposed.keys().map(|(_, generation)| generation.round);
+        let rounds = cluster
+            .proposed
+            .keys()
+            .map(|(_, generation)| generation.round);
         total.rounds += rounds.max().unwrap_or_default();
         total.committed += cluster.committed.len();
         total.reads += stats.reads;
         total.reads_from_leases += stats.reads_from_leases;
         total.snapshots_restored += stats.snapshots_restored;
         total.admin_requests_done += stats.admin_requests_done;
-        total.joint_memberships += cluster.committed.values().filter(|entry| is_joint(entry)).count();
+        total.joint_memberships += cluster
+            .committed
+            .values()
+            .filter(|entry| is_joint(entry))
+            .count();
     }
     println!("engine {}, seeds {seeds:?}: {total:?}", E::NAME);
     let capabilities = E::CAPABILITIES;
-    assert!(total.crashes > 0 && total.cuts > 0 && total.rounds > 0, "{total:?}");
-    assert!(total.committed > 0 && total.reads > 0 && total.snapshots_restored > 0, "{total:?}");
-    assert!(!capabilities.leader || total.reads_from_leases > 0, "{total:?}");
-    assert!(!capabilities.leadership_transfer || total.admin_requests_done > 0, "{total:?}");
-    assert!(!capabilities.membership_change || total.joint_memberships > 0, "{total:?}");
+    assert!(
+        total.crashes > 0 && total.cuts > 0 && total.rounds > 0,
+        "{total:?}"
+    );
+    assert!(
+        total.committed > 0 && total.reads > 0 && total.snapshots_restored > 0,
+        "{total:?}"
+    );
+    assert!(
+        !capabilities.leader || total.reads_from_leases > 0,
+        "{total:?}"
+    );
+    assert!(
+        !capabilities.leadership_transfer || total.admin_requests_done > 0,
+        "{total:?}"
+    );
+    assert!(
+        !capabilities.membership_change || total.joint_memberships > 0,
+        "{total:?}"
+    );
 }
 
 // Released names.

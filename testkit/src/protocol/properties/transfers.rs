@@ -26,13 +26,26 @@ pub fn transfer_to_dead_target_ends_within_election_timeout<S: Subject>() {
     cluster.write(1);
     let transfer = cluster.transfer(1, Some(3));
     let meanwhile = cluster.propose(1);
-    assert_eq!(cluster.outcomes(1, meanwhile), [Outcome::Refused(Refusal::NotLeader)]);
+    assert_eq!(
+        cluster.outcomes(1, meanwhile),
+        [Outcome::Refused(Refusal::NotLeader)]
+    );
     cluster.run(timing().election_timeout_min + Duration::from_millis(20));
-    assert!(cluster.refusal(1, transfer).contains("did not take over in time"));
+    assert!(
+        cluster
+            .refusal(1, transfer)
+            .contains("did not take over in time")
+    );
     let later = cluster.propose(1);
-    assert!(matches!(cluster.outcomes(1, later)[..], [Outcome::Accepted(_)]));
+    assert!(matches!(
+        cluster.outcomes(1, later)[..],
+        [Outcome::Accepted(_)]
+    ));
     cluster.settle();
-    assert_eq!((cluster.role(1), cluster.commit(1)), (Role::Leader, cluster.last(1)));
+    assert_eq!(
+        (cluster.role(1), cluster.commit(1)),
+        (Role::Leader, cluster.last(1))
+    );
 }
 
 /// Checks that 100 transfers with writes in between lose no accepted write (hashicorp/raft#487, RATIS-1796).
@@ -45,14 +58,25 @@ pub fn transfers_under_load_lose_no_write<S: Subject>() {
         accepted.push((leader, cluster.propose(leader)));
         let transfer = cluster.transfer(leader, Some(next));
         let refused = cluster.propose(leader);
-        assert_eq!(cluster.outcomes(leader, refused), [Outcome::Refused(Refusal::NotLeader)]);
+        assert_eq!(
+            cluster.outcomes(leader, refused),
+            [Outcome::Refused(Refusal::NotLeader)]
+        );
         cluster.settle();
         assert!(cluster.is_completed(leader, transfer), "transfer {turn}");
         assert_eq!(cluster.leader(), Some(next));
     }
     for (leader, proposal) in accepted {
-        assert!(matches!(cluster.outcomes(leader, proposal)[..], [Outcome::Accepted(_)]));
-        assert!(cluster.committed.values().any(|entry| entry.proposal == proposal));
+        assert!(matches!(
+            cluster.outcomes(leader, proposal)[..],
+            [Outcome::Accepted(_)]
+        ));
+        assert!(
+            cluster
+                .committed
+                .values()
+                .any(|entry| entry.proposal == proposal)
+        );
     }
 }
 
@@ -62,12 +86,23 @@ pub fn invalid_transfer_is_refused_with_reason<S: Subject>() {
     let refused = cluster.transfer(2, None);
     assert!(cluster.refusal(2, refused).contains("does not lead"));
     let refused = cluster.transfer(1, Some(9));
-    assert!(cluster.refusal(1, refused).contains("only a voter can lead"));
+    assert!(
+        cluster
+            .refusal(1, refused)
+            .contains("only a voter can lead")
+    );
     let itself = cluster.transfer(1, Some(1));
-    assert!(cluster.is_completed(1, itself), "the target is already the leader");
+    assert!(
+        cluster.is_completed(1, itself),
+        "the target is already the leader"
+    );
     let first = cluster.transfer(1, Some(2));
     let second = cluster.transfer(1, Some(3));
-    assert!(cluster.refusal(1, second).contains("another leadership transfer is in progress"));
+    assert!(
+        cluster
+            .refusal(1, second)
+            .contains("another leadership transfer is in progress")
+    );
     cluster.settle();
     assert!(cluster.is_completed(1, first));
 }
@@ -79,7 +114,11 @@ pub fn transfer_to_learner_is_refused<S: Subject>() {
     cluster.change(1, &[1, 2, 3], &[4]);
     cluster.run(timing().heartbeat * 4);
     let refused = cluster.transfer(1, Some(4));
-    assert!(cluster.refusal(1, refused).contains("only a voter can lead"));
+    assert!(
+        cluster
+            .refusal(1, refused)
+            .contains("only a voter can lead")
+    );
 }
 
 /// Checks that the target receives all committed entries before the request to take over.
@@ -87,9 +126,15 @@ pub fn transfer_to_lagging_target_replicates_first<S: Subject>() {
     let mut cluster = Members::<S>::led(3);
     cluster.write_without(1, 20, &[3]);
     let transfer = cluster.transfer(1, Some(3));
-    assert!(!cluster.packets.iter().any(is::<S>(Kind::TakeOver)), "the target's log is not complete yet");
+    assert!(
+        !cluster.packets.iter().any(is::<S>(Kind::TakeOver)),
+        "the target's log is not complete yet"
+    );
     cluster.run(timing().heartbeat * 4);
-    assert_eq!((cluster.leader(), cluster.commit(3)), (Some(3), cluster.last(1)));
+    assert_eq!(
+        (cluster.leader(), cluster.commit(3)),
+        (Some(3), cluster.last(1))
+    );
     assert!(cluster.is_completed(1, transfer));
 }
 

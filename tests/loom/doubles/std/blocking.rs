@@ -34,7 +34,12 @@ impl Waiter {
     /// Returns a wait of the current thread, which also ends after `timeout`.
     pub(crate) fn new(timeout: Option<Duration>, is_sleep: bool) -> Arc<Self> {
         let deadline = timeout.map(|timeout| now() + timeout);
-        Arc::new(Self { thread: loom::thread::current(), deadline, is_sleep, is_woken: false.into() })
+        Arc::new(Self {
+            thread: loom::thread::current(),
+            deadline,
+            is_sleep,
+            is_woken: false.into(),
+        })
     }
 
     /// Blocks the current thread until [`wake`](Self::wake) or the deadline. Returns whether the deadline has passed.
@@ -42,7 +47,10 @@ impl Waiter {
         CLOCK.with_borrow_mut(|clock| clock.timed.extend(self.deadline.map(|_| self.clone())));
         count_stopped_thread();
         loom::thread::park();
-        assert!(self.is_woken.load(Relaxed), "loom has resumed a blocked thread");
+        assert!(
+            self.is_woken.load(Relaxed),
+            "loom has resumed a blocked thread"
+        );
         self.deadline.is_some_and(|deadline| deadline <= now())
     }
 
@@ -79,9 +87,18 @@ pub(crate) fn count_stopped_thread() {
         if clock.running > 0 || !clock.timed.iter().any(|waiter| waiter.is_sleep) {
             return Vec::new();
         }
-        let next = clock.timed.iter().filter_map(|waiter| waiter.deadline).min();
+        let next = clock
+            .timed
+            .iter()
+            .filter_map(|waiter| waiter.deadline)
+            .min();
         clock.now = next.unwrap_or(clock.now);
-        clock.timed.iter().filter(|waiter| waiter.deadline == next).cloned().collect()
+        clock
+            .timed
+            .iter()
+            .filter(|waiter| waiter.deadline == next)
+            .cloned()
+            .collect()
     });
     due.iter().for_each(|waiter| _ = waiter.wake());
 }

@@ -44,11 +44,13 @@ impl Builder {
         let (sender, result) = mpsc::channel();
         if !OMITTED.with(|omitted| omitted.borrow().contains(&self.name.as_str())) {
             count_started_thread();
-            loom::thread::Builder::new().stack_size(STACK_WORDS).spawn(move || {
-                _ = sender.send(run());
-                drop(sender);
-                count_stopped_thread();
-            })?;
+            loom::thread::Builder::new()
+                .stack_size(STACK_WORDS)
+                .spawn(move || {
+                    _ = sender.send(run());
+                    drop(sender);
+                    count_stopped_thread();
+                })?;
         }
         Ok(JoinHandle(result))
     }
@@ -103,7 +105,10 @@ pub fn park_timeout(timeout: Duration) {
     // The real clock advances during any call, and callers rely on that to pass their deadline.
     let timeout = timeout.max(Duration::from_nanos(1));
     let (token, unparked) = &*current().0;
-    *unparked.wait_timeout_while(token.lock().unwrap(), timeout, |token| !*token).unwrap().0 = false;
+    *unparked
+        .wait_timeout_while(token.lock().unwrap(), timeout, |token| !*token)
+        .unwrap()
+        .0 = false;
 }
 
 /// A value for each of loom's threads.

@@ -109,7 +109,10 @@ fn budget_wait_during_close_returns_request_once() {
 }
 
 fn host_budget_of_2_groups_stays_within_limit() {
-    let (host, section) = (Arc::new(HostBudget::new(BYTES_MAX)), Arc::<Exclusive>::default());
+    let (host, section) = (
+        Arc::new(HostBudget::new(BYTES_MAX)),
+        Arc::<Exclusive>::default(),
+    );
     let group = || {
         let ((client, mut node), section) = (Client::new(Some(&host)), section.clone());
         move || {
@@ -121,7 +124,9 @@ fn host_budget_of_2_groups_stays_within_limit() {
         }
     };
     let other = thread::spawn(group());
-    [group()(), other.join().unwrap()].iter().for_each(Client::assert_unused);
+    [group()(), other.join().unwrap()]
+        .iter()
+        .for_each(Client::assert_unused);
 }
 
 /// `try_take` holds the group's bytes until the host refuses. Another request of the group may start to wait for those bytes meanwhile.
@@ -161,9 +166,14 @@ fn session_with_full_window_continues_after_oldest_command() {
     let waiters = [(); 2].map(|()| {
         let session = session.clone();
         // The command stays in flight, so its end wakes no other waiter.
-        thread::spawn(move || std::mem::ManuallyDrop::new(block_on(session.next_sequence())).sequence)
+        thread::spawn(move || {
+            std::mem::ManuallyDrop::new(block_on(session.next_sequence())).sequence
+        })
     });
     drop(oldest);
     let [first, second] = waiters.map(|waiter| waiter.join().unwrap());
-    assert_eq!((first.min(second), first.max(second)), (WINDOW + 1, WINDOW + 2));
+    assert_eq!(
+        (first.min(second), first.max(second)),
+        (WINDOW + 1, WINDOW + 2)
+    );
 }

@@ -25,7 +25,10 @@ fn store_then_load(order: Ordering) {
         }
     };
     let other = thread::spawn(run(0));
-    assert!(run(1)() | other.join().unwrap(), "neither load has seen a store");
+    assert!(
+        run(1)() | other.join().unwrap(),
+        "neither load has seen a store"
+    );
 }
 
 fn control_seq_cst_store_then_load_sees_other_store() {

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use consensus_api::{
-    Batch, ClusterName, Commands, EngineName, Entry, EntryKind, GroupId, GroupStorage, Identity, Incarnation,
-    Index, LogStorage, LogTime, NodeId, Op, ProposalId, StorageError, StoreId, WriteSeq,
+    Batch, ClusterName, Commands, EngineName, Entry, EntryKind, GroupId, GroupStorage, Identity,
+    Incarnation, Index, LogStorage, LogTime, NodeId, Op, ProposalId, StorageError, StoreId,
+    WriteSeq,
 };
 use futures::channel::oneshot;
 use futures::future::FutureExt;
@@ -56,7 +57,13 @@ fn config() -> FileLogConfig {
 fn batch(index: u64, bytes: usize) -> Batch {
     let mut body = BytesMut::new();
     Commands::push(&mut body, &vec![1; bytes]).unwrap();
-    let mut entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime::ZERO, body.freeze());
+    let mut entry = Entry::new(
+        EntryKind::Commands,
+        1,
+        ProposalId::default(),
+        LogTime::ZERO,
+        body.freeze(),
+    );
     entry.index = Index(index);
     [Op::Put(entry)].into_iter().collect()
 }
@@ -94,12 +101,21 @@ fn last_index_after_crash(disk: &SimulatedDisk, group: GroupId) -> u64 {
     image.crash();
     let mut logs = SharedFileLog::open_in(image.folder("/log"), config().inline(true)).unwrap();
     logs.attach(&identity()).unwrap();
-    logs.log(group).unwrap().attach(&identity()).unwrap().outline.last().0
+    logs.log(group)
+        .unwrap()
+        .attach(&identity())
+        .unwrap()
+        .outline
+        .last()
+        .0
 }
 
 fn fail_next_operation(disk: &SimulatedDisk) {
     let fail_at = Some((disk.counts().operations + 1, ErrorKind::Other));
-    disk.set_faults(Faults { fail_at, ..Faults::default() });
+    disk.set_faults(Faults {
+        fail_at,
+        ..Faults::default()
+    });
 }
 
 fn file_log_acknowledged_batches_survive_crash() {
@@ -130,7 +146,10 @@ fn file_log_failed_write_wakes_task() {
     let (disk, mut log) = new_log(config(), &IO_THREADS);
     fail_next_operation(&disk);
     log.submit(WriteSeq(1), batch(1, 1)).unwrap();
-    assert!(matches!(wait_for(&mut log, 1), Err(StorageError::Io { .. })));
+    assert!(matches!(
+        wait_for(&mut log, 1),
+        Err(StorageError::Io { .. })
+    ));
 }
 
 /// Writes a batch on this thread, and checks that the writer thread adds an end marker in time.
@@ -195,13 +214,17 @@ fn shared_log_failed_write_wakes_group() {
     let (disk, [mut log, _other], _host) = new_group_logs();
     fail_next_operation(&disk);
     log.submit(WriteSeq(1), batch(1, 1)).unwrap();
-    assert!(matches!(wait_for(&mut log, 1), Err(StorageError::Io { .. })));
+    assert!(matches!(
+        wait_for(&mut log, 1),
+        Err(StorageError::Io { .. })
+    ));
     loom::skip_branch();
 }
 
 fn scrub_stop_ends_all_sleeps() {
     let (stop, started) = (Arc::<Stop>::default(), Instant::now());
-    let threads = [stop.clone(), stop.clone()].map(|stop| thread::spawn(move || stop.sleep(IDLE_AFTER)));
+    let threads =
+        [stop.clone(), stop.clone()].map(|stop| thread::spawn(move || stop.sleep(IDLE_AFTER)));
     stop.set();
     assert_eq!(threads.map(|thread| thread.join().unwrap()), [false; 2]);
     assert_eq!(started.elapsed(), Duration::ZERO);

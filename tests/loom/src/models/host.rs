@@ -7,8 +7,8 @@ use std::task::{Context, Poll};
 use std::thread;
 
 use consensus_api::{
-    Clock, Frame, GroupId, Identity, Lane, LogTime, NodeId, Prng, SendError, Time, Timer, Transport,
-    TransportError, TransportEvent,
+    Clock, Frame, GroupId, Identity, Lane, LogTime, NodeId, Prng, SendError, Time, Timer,
+    Transport, TransportError, TransportEvent,
 };
 use replica::NodeConfig;
 use replica::internal::StopCause;
@@ -97,9 +97,16 @@ fn start(scheduler: Arc<Scheduler>) -> (Arc<HostState>, mpsc::Receiver<Item>) {
     let shared = HostShared {
         settings,
         clock: Arc::new(StoppedClock),
-        staged: (0..scheduler.worker_count()).map(|_| Mutex::default()).collect(),
+        staged: (0..scheduler.worker_count())
+            .map(|_| Mutex::default())
+            .collect(),
         scheduler,
-        pools: Arc::new(Pools { machines: pool(), snapshots: pool(), reads: pool(), files: pool() }),
+        pools: Arc::new(Pools {
+            machines: pool(),
+            snapshots: pool(),
+            reads: pool(),
+            files: pool(),
+        }),
         budget: Arc::new(HostBudget::new(0)),
         counts: Counts::default(),
         group_zero_log: AtomicU32::new(0),
@@ -122,7 +129,10 @@ fn finish(host: &HostState) {
 }
 
 fn frame(text: &'static str) -> Frame {
-    Frame { head: text.into(), ..Frame::default() }
+    Frame {
+        head: text.into(),
+        ..Frame::default()
+    }
 }
 
 fn mailbox_events_and_notices_reach_replica() {
@@ -130,7 +140,10 @@ fn mailbox_events_and_notices_reach_replica() {
     let (filled, counted) = (mailbox.clone(), counts.clone());
     thread::spawn(move || {
         for peer in [2, 3] {
-            filled.deliver(TransportEvent::Connected(NodeId(peer)), &counted.queued_bytes);
+            filled.deliver(
+                TransportEvent::Connected(NodeId(peer)),
+                &counted.queued_bytes,
+            );
         }
     });
     for peer in [2, 3] {
@@ -154,28 +167,45 @@ fn wait_for_notices(mailbox: &Mailbox, counts: &Counts, mut notices: Vec<Notices
         assert!(mailbox.poll(cx, &counts.queued_bytes).is_pending());
         let taken = mailbox.take_notices();
         notices.retain(|notice| !taken.has(*notice));
-        if notices.is_empty() { Poll::Ready(()) } else { Poll::Pending }
+        if notices.is_empty() {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }));
 }
 
 fn host_frames_of_2_groups_reach_transport_in_order() {
     let (host, sent) = start(Scheduler::new(1));
     let shared = host.shared.clone();
-    thread::spawn(move || shared.send(GroupId(2), PEER, Lane::Data, frame("other")).unwrap());
+    thread::spawn(move || {
+        shared
+            .send(GroupId(2), PEER, Lane::Data, frame("other"))
+            .unwrap()
+    });
     for text in ["first", "second"] {
-        host.shared.send(GroupId(1), PEER, Lane::Data, frame(text)).unwrap();
+        host.shared
+            .send(GroupId(1), PEER, Lane::Data, frame(text))
+            .unwrap();
     }
     let mut items = [(); 3].map(|()| sent.recv().unwrap());
     items.sort_by_key(|item| matches!(item, Item::Frame(GroupId(2), _)));
     let expected = [(1, "first"), (1, "second"), (2, "other")];
-    assert_eq!(items, expected.map(|(group, text)| Item::Frame(GroupId(group), frame(text))));
+    assert_eq!(
+        items,
+        expected.map(|(group, text)| Item::Frame(GroupId(group), frame(text)))
+    );
     finish(&host);
 }
 
 fn host_frame_sent_in_round_reaches_transport() {
     let (host, sent) = start(scheduler::start(1).0);
     let shared = host.shared.clone();
-    let send = async move { shared.send(GroupId(1), PEER, Lane::Data, frame("sent")).unwrap() };
+    let send = async move {
+        shared
+            .send(GroupId(1), PEER, Lane::Data, frame("sent"))
+            .unwrap()
+    };
     scheduler::spawn(&host.shared.scheduler, 0, send);
     assert_eq!(sent.recv(), Ok(Item::Frame(GroupId(1), frame("sent"))));
     finish(&host);
@@ -185,10 +215,22 @@ fn host_group_started_during_stop_is_rejected_or_stopped() {
     let (host, _) = start(Scheduler::new(1));
     let stopped = host.clone();
     thread::spawn(move || stopped.stop(StopCause::ShutDown));
-    if let Ok(registration) = GroupRegistration::new(&host.shared, GroupId(1), Mailbox::for_replica()) {
-        wait_for_notices(&registration.transport.mailbox, &host.shared.counts, vec![Notices::STOP]);
-        assert!(host.shared.with_transport(|_| ()).is_some(), "the host has ended before its group");
+    if let Ok(registration) =
+        GroupRegistration::new(&host.shared, GroupId(1), Mailbox::for_replica())
+    {
+        wait_for_notices(
+            &registration.transport.mailbox,
+            &host.shared.counts,
+            vec![Notices::STOP],
+        );
+        assert!(
+            host.shared.with_transport(|_| ()).is_some(),
+            "the host has ended before its group"
+        );
     }
     wait_until_idle();
-    assert!(host.shared.with_transport(|_| ()).is_none(), "the host has not ended");
+    assert!(
+        host.shared.with_transport(|_| ()).is_none(),
+        "the host has not ended"
+    );
 }

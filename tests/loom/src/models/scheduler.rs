@@ -23,13 +23,23 @@ models! {
 /// Starts a scheduler with a thread for each worker.
 pub(super) fn start(workers: usize) -> (Arc<Scheduler>, Vec<JoinHandle<()>>) {
     let scheduler = Scheduler::new(workers);
-    let threads = scheduler.workers().map(|worker| thread::spawn(|| block_on(worker.run()))).collect();
+    let threads = scheduler
+        .workers()
+        .map(|worker| thread::spawn(|| block_on(worker.run())))
+        .collect();
     (scheduler, threads)
 }
 
 /// Spawns a job in the queue of the worker `home`.
-pub(super) fn spawn(scheduler: &Arc<Scheduler>, home: usize, job: impl Future<Output = ()> + Send + 'static) {
-    let group = (0..).map(GroupId).find(|group| scheduler.home(*group) == home).unwrap();
+pub(super) fn spawn(
+    scheduler: &Arc<Scheduler>,
+    home: usize,
+    job: impl Future<Output = ()> + Send + 'static,
+) {
+    let group = (0..)
+        .map(GroupId)
+        .find(|group| scheduler.home(*group) == home)
+        .unwrap();
     scheduler.spawn(group, Box::pin(job), Region::default());
 }
 
@@ -41,10 +51,14 @@ fn finish(scheduler: &Scheduler) {
 
 fn scheduler_job_woken_during_poll_sees_every_event() {
     let ((scheduler, _), events) = (start(2), Arc::new(AtomicUsize::new(0)));
-    let ((send_waker, waker), (done, finished), seen) = (mpsc::channel(), mpsc::channel(), events.clone());
+    let ((send_waker, waker), (done, finished), seen) =
+        (mpsc::channel(), mpsc::channel(), events.clone());
     let mut send_waker = Some(send_waker);
     let job = poll_fn(move |cx| {
-        send_waker.take().into_iter().for_each(|sender| sender.send(cx.waker().clone()).unwrap());
+        send_waker
+            .take()
+            .into_iter()
+            .for_each(|sender| sender.send(cx.waker().clone()).unwrap());
         if seen.load(Relaxed) < 2 {
             return Poll::Pending;
         }
@@ -63,8 +77,13 @@ fn scheduler_job_woken_during_poll_sees_every_event() {
 }
 
 fn scheduler_job_beside_blocked_job_runs() {
-    let ((scheduler, _), (unblock, blocked), (done, finished)) = (start(2), mpsc::channel(), mpsc::channel());
-    spawn(&scheduler, 0, async move { done.send(blocked.recv()).unwrap() });
+    let ((scheduler, _), (unblock, blocked), (done, finished)) =
+        (start(2), mpsc::channel(), mpsc::channel());
+    spawn(
+        &scheduler,
+        0,
+        async move { done.send(blocked.recv()).unwrap() },
+    );
     spawn(&scheduler, 0, async move { unblock.send(()).unwrap() });
     finished.recv().unwrap().unwrap();
     finish(&scheduler);
@@ -74,7 +93,9 @@ fn scheduler_job_beside_blocked_job_runs() {
 fn scheduler_requeued_job_beside_blocked_job_runs() {
     let (scheduler, (unblock, blocked), (done, finished)) =
         (Scheduler::new(2), mpsc::channel(), mpsc::channel());
-    let mut blocking = Some((scheduler.clone(), async move { done.send(blocked.recv()).unwrap() }));
+    let mut blocking = Some((scheduler.clone(), async move {
+        done.send(blocked.recv()).unwrap()
+    }));
     let requeued = poll_fn(move |cx| {
         let Some((scheduler, blocking)) = blocking.take() else {
             unblock.send(()).unwrap();
@@ -85,7 +106,9 @@ fn scheduler_requeued_job_beside_blocked_job_runs() {
         Poll::Pending
     });
     spawn(&scheduler, 0, requeued);
-    scheduler.workers().for_each(|worker| drop(thread::spawn(|| block_on(worker.run()))));
+    scheduler
+        .workers()
+        .for_each(|worker| drop(thread::spawn(|| block_on(worker.run()))));
     finished.recv().unwrap().unwrap();
     finish(&scheduler);
 }
@@ -100,5 +123,9 @@ fn scheduler_spawn_during_close_drops_job() {
     });
     wait_until_idle();
     assert_eq!(Arc::strong_count(&held), 1, "the job is not dropped");
-    assert_eq!(Arc::strong_count(&scheduler), 1, "a job or a worker keeps the scheduler alive");
+    assert_eq!(
+        Arc::strong_count(&scheduler),
+        1,
+        "a job or a worker keeps the scheduler alive"
+    );
 }

@@ -21,7 +21,10 @@ models! {
 }
 
 fn frame(text: &'static str) -> Frame {
-    Frame { head: text.into(), ..Frame::default() }
+    Frame {
+        head: text.into(),
+        ..Frame::default()
+    }
 }
 
 /// Returns the sender of a new connection. Each frame exhausts the budget.
@@ -41,12 +44,19 @@ fn receive(inbox: &Inbox) -> Vec<Frame> {
     let mut items = VecDeque::new();
     block_on(poll_fn(|cx| {
         inbox.take(&mut items, cx);
-        if items.is_empty() { Poll::Pending } else { Poll::Ready(()) }
+        if items.is_empty() {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
     }));
-    let frames = items.into_iter().map(Item::release).map(|event| match event {
-        TransportEvent::Frame { frame, .. } => frame,
-        other => panic!("{other:?} is no frame"),
-    });
+    let frames = items
+        .into_iter()
+        .map(Item::release)
+        .map(|event| match event {
+            TransportEvent::Frame { frame, .. } => frame,
+            other => panic!("{other:?} is no frame"),
+        });
     frames.collect()
 }
 
@@ -67,7 +77,9 @@ fn inbox_old_connection_delivers_nothing_after_new_connection() {
         thread::spawn(move || read(&connect(&reconnected), "new")),
     ];
     while receive(&inbox).last() != Some(&frame("new")) {}
-    readers.into_iter().for_each(|reader| reader.join().unwrap());
+    readers
+        .into_iter()
+        .for_each(|reader| reader.join().unwrap());
     let mut late = VecDeque::new();
     inbox.take(&mut late, &Context::from_waker(Waker::noop()));
     assert!(late.is_empty());

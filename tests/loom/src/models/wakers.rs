@@ -30,7 +30,11 @@ fn two_events() -> impl FnMut(&mut Context<'_>) -> Poll<()> {
                 }
             });
         }
-        if events.load(Relaxed) == 2 { Poll::Ready(()) } else { Poll::Pending }
+        if events.load(Relaxed) == 2 {
+            Poll::Ready(())
+        } else {
+            Poll::Pending
+        }
     }
 }
 

@@ -33,7 +33,10 @@ fn write(watches: &Watches, steps: &'static [fn(&Watches, &Contents)]) {
 /// Receives `count` revisions, and checks their order and the progress of the watch.
 fn receive(watches: &Watches, count: usize, scheduler: Option<WatchScheduler>) {
     let mut watch = watches.watch(KeyRange::all(), Some(Revision::FIRST.next()));
-    let (waker, mut last) = (scheduler.map(|scheduler| scheduler.register()), Revision::FIRST);
+    let (waker, mut last) = (
+        scheduler.map(|scheduler| scheduler.register()),
+        Revision::FIRST,
+    );
     while last != (0..count).fold(Revision::FIRST, |revision, _| revision.next()) {
         let changes = block_on(poll_fn(|cx| match &waker {
             Some(waker) => watch.poll_next(&mut waker.context(cx, 1)),
@@ -43,19 +46,28 @@ fn receive(watches: &Watches, count: usize, scheduler: Option<WatchScheduler>) {
             last = last.next();
             assert_eq!(event.now.mod_revision, last);
         }
-        assert!(watch.progress() <= Some(last), "the progress includes an undelivered revision");
+        assert!(
+            watch.progress() <= Some(last),
+            "the progress includes an undelivered revision"
+        );
     }
 }
 
 fn watch_started_during_writes_delivers_each_revision_once() {
     let watches = Watches::default();
-    write(&watches, &[Watches::dispatch, Watches::dispatch, Watches::dispatch]);
+    write(
+        &watches,
+        &[Watches::dispatch, Watches::dispatch, Watches::dispatch],
+    );
     receive(&watches, 3, None);
 }
 
 fn watch_during_restore_delivers_each_revision_once() {
     let watches = Watches::default();
-    write(&watches, &[Watches::dispatch, Watches::reset, Watches::dispatch]);
+    write(
+        &watches,
+        &[Watches::dispatch, Watches::reset, Watches::dispatch],
+    );
     receive(&watches, 3, None);
 }
 

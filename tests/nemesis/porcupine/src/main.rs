@@ -50,7 +50,13 @@ fn fields(line: &str) -> Option<[&str; 5]> {
 fn parse(history: &str) -> Result<BTreeMap<&str, Vec<Operation<Register>>>, String> {
     let mut keys = BTreeMap::<_, Vec<_>>::new();
     let mut add = |key, call_time, return_time, op| {
-        let operation = Operation { client_id: None, call_time, return_time, op, metadata: None };
+        let operation = Operation {
+            client_id: None,
+            call_time,
+            return_time,
+            op,
+            metadata: None,
+        };
         keys.entry(key).or_default().push(operation);
     };
     let mut pending = BTreeMap::<_, (i64, &str, &str, &str)>::new();
@@ -58,13 +64,22 @@ fn parse(history: &str) -> Result<BTreeMap<&str, Vec<Operation<Register>>>, Stri
         let invalid = || format!("line {time} is invalid: {line}");
         let [process, kind, function, key, value] = fields(line).ok_or_else(invalid)?;
         match (kind, function, pending.remove(process)) {
-            (":invoke", ":put" | ":get", None) => drop(pending.insert(process, (time, function, key, value))),
-            (":ok", ":put", Some((invoked, ":put", ..))) => add(key, invoked, time, Call::Put(value.into())),
-            (":ok", ":get", Some((invoked, ":get", ..))) => add(key, invoked, time, Call::Get(value.into())),
+            (":invoke", ":put" | ":get", None) => {
+                drop(pending.insert(process, (time, function, key, value)))
+            }
+            (":ok", ":put", Some((invoked, ":put", ..))) => {
+                add(key, invoked, time, Call::Put(value.into()))
+            }
+            (":ok", ":get", Some((invoked, ":get", ..))) => {
+                add(key, invoked, time, Call::Get(value.into()))
+            }
             _ => return Err(invalid()),
         }
     }
-    for (invoked, _, key, value) in pending.into_values().filter(|(_, function, ..)| *function == ":put") {
+    for (invoked, _, key, value) in pending
+        .into_values()
+        .filter(|(_, function, ..)| *function == ":put")
+    {
         add(key, invoked, i64::MAX, Call::Put(value.into()));
     }
     Ok(keys)
@@ -72,7 +87,8 @@ fn parse(history: &str) -> Result<BTreeMap<&str, Vec<Operation<Register>>>, Stri
 
 fn run() -> Result<ExitCode, String> {
     let path = env::args().nth(1).ok_or("usage: nemesis-porcupine FILE")?;
-    let history = fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
+    let history =
+        fs::read_to_string(&path).map_err(|error| format!("cannot read {path}: {error}"))?;
     let keys = parse(&history)?;
     for (key, operations) in &keys {
         match check_operations_timeout(operations, SEARCH_TIMEOUT) {
@@ -85,7 +101,10 @@ fn run() -> Result<ExitCode, String> {
         }
     }
     let operations: usize = keys.values().map(Vec::len).sum();
-    println!("{operations} operations on {} keys are linearizable", keys.len());
+    println!(
+        "{operations} operations on {} keys are linearizable",
+        keys.len()
+    );
     Ok(ExitCode::SUCCESS)
 }
 

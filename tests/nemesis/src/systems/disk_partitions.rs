@@ -38,7 +38,10 @@ impl<'a> DiskPartitions<'a> {
 
 impl System for DiskPartitions<'_> {
     fn connect(&self, _member: u64) -> Result<Box<dyn Store + '_>> {
-        Ok(Box::new(Client { partitions: self.0.connect()?, runtime: &self.0.runtime }))
+        Ok(Box::new(Client {
+            partitions: self.0.connect()?,
+            runtime: &self.0.runtime,
+        }))
     }
 
     fn operator(&self) -> &dyn Operator {
@@ -61,13 +64,20 @@ impl Store for Client<'_> {
         let result = if is_read_only(steps) {
             self.runtime.block_on(self.partitions.query(keys.collect()))
         } else {
-            let operations = keys.zip(steps.iter().map(|step| operation(step.action))).collect();
-            self.runtime.block_on(self.partitions.propose(Command::Transaction(operations))).map(Ok)
+            let operations = keys
+                .zip(steps.iter().map(|step| operation(step.action)))
+                .collect();
+            self.runtime
+                .block_on(self.partitions.propose(Command::Transaction(operations)))
+                .map(Ok)
         };
-        result.map_err(|error| Failure::new(error.may_have_happened(), error))?.map_err(Failure::refused)
+        result
+            .map_err(|error| Failure::new(error.may_have_happened(), error))?
+            .map_err(Failure::refused)
     }
 
     fn divide(&self, steps: Vec<Step>) -> Vec<Vec<Step>> {
-        self.partitions.group_by_partition(steps, |step| step.key.as_bytes())
+        self.partitions
+            .group_by_partition(steps, |step| step.key.as_bytes())
     }
 }

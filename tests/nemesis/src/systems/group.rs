@@ -3,7 +3,9 @@
 use anyhow::{Result, bail, ensure};
 use testkit::Random;
 
-use super::{CHANGE_TIMEOUT, Change, LEADER_TIMEOUT, Operator, oldest_and_successor, random_member};
+use super::{
+    CHANGE_TIMEOUT, Change, LEADER_TIMEOUT, Operator, oldest_and_successor, random_member,
+};
 use crate::cluster::{Cluster, CommandLine, PEER_PORT, address};
 use crate::options::Engine;
 
@@ -19,7 +21,11 @@ pub(super) struct Group<'a> {
 impl<'a> Group<'a> {
     /// Starts 3 members.
     pub(super) fn start(cluster: &'a Cluster, engine: Engine, program: Program) -> Result<Self> {
-        let group = Self { cluster, engine, program };
+        let group = Self {
+            cluster,
+            engine,
+            program,
+        };
         cluster.install(1..=3, |id| group.command_line(id, false))?;
         Ok(group)
     }
@@ -34,7 +40,11 @@ impl<'a> Group<'a> {
     }
 
     fn add(&self, id: u64) -> Result<()> {
-        self.change_member(id, &format!("add {id} {}", address(id, PEER_PORT)), "is a voter already")
+        self.change_member(
+            id,
+            &format!("add {id} {}", address(id, PEER_PORT)),
+            "is a voter already",
+        )
     }
 
     fn remove(&self, id: u64) -> Result<()> {
@@ -58,21 +68,34 @@ impl<'a> Group<'a> {
     fn run(&self, mut via: Vec<u64>, arguments: &str) -> Result<()> {
         self.cluster.retry(arguments, || {
             via.rotate_left(1);
-            self.cluster.quorate(&via, arguments, CHANGE_TIMEOUT).map(drop)
+            self.cluster
+                .quorate(&via, arguments, CHANGE_TIMEOUT)
+                .map(drop)
         })
     }
 }
 
 impl Operator for Group<'_> {
     fn leader(&self) -> Option<u64> {
-        let statuses = self.cluster.quorate(&self.cluster.members(), "status", LEADER_TIMEOUT).ok()?;
-        statuses.as_array()?.iter().find_map(|it| it["status"]["leader"].as_str()?.parse().ok())
+        let statuses = self
+            .cluster
+            .quorate(&self.cluster.members(), "status", LEADER_TIMEOUT)
+            .ok()?;
+        statuses
+            .as_array()?
+            .iter()
+            .find_map(|it| it["status"]["leader"].as_str()?.parse().ok())
     }
 
     fn changes(&self) -> &'static [Change] {
         match self.engine {
             Engine::Paxos => &[Change::Snapshot],
-            _ => &[Change::Snapshot, Change::TransferLeadership, Change::ReplaceMember, Change::LoseDisk],
+            _ => &[
+                Change::Snapshot,
+                Change::TransferLeadership,
+                Change::ReplaceMember,
+                Change::LoseDisk,
+            ],
         }
     }
 
@@ -112,7 +135,8 @@ impl Operator for Group<'_> {
         self.cluster.retry("all members to be voters", || {
             let members = self.cluster.quorate(&expected, "members", CHANGE_TIMEOUT)?;
             let listed = members.as_array().map_or(&[][..], Vec::as_slice);
-            let is_complete = listed.len() == expected.len() && listed.iter().all(|it| it["votes"] == true);
+            let is_complete =
+                listed.len() == expected.len() && listed.iter().all(|it| it["votes"] == true);
             ensure!(is_complete, "expected {expected:?}, and found {members}");
             Ok(())
         })

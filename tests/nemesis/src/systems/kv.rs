@@ -32,9 +32,17 @@ fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String
 }
 
 impl<'a> Kv<'a> {
-    pub(super) fn start(cluster: &'a Cluster, engine: Engine, has_stale_reads: bool) -> Result<Self> {
+    pub(super) fn start(
+        cluster: &'a Cluster,
+        engine: Engine,
+        has_stale_reads: bool,
+    ) -> Result<Self> {
         let group = Group::start(cluster, engine, command_line)?;
-        Ok(Self { group, has_stale_reads, counters: Counters::default() })
+        Ok(Self {
+            group,
+            has_stale_reads,
+            counters: Counters::default(),
+        })
     }
 }
 
@@ -45,7 +53,10 @@ impl System for Kv<'_> {
         }
         let mut reader = connect(STALE_MEMBER)?;
         cmd("READONLY").exec(&mut reader)?;
-        Ok(Box::new(StaleReads { reader, writer: connect(STALE_MEMBER - 1)? }))
+        Ok(Box::new(StaleReads {
+            reader,
+            writer: connect(STALE_MEMBER - 1)?,
+        }))
     }
 
     fn own_workloads(&self) -> Vec<&dyn Workload> {
@@ -58,7 +69,10 @@ impl System for Kv<'_> {
 }
 
 fn connect(member: u64) -> Result<Connection> {
-    let client = redis::Client::open(format!("redis://:{PASSWORD}@{}/", address(member, REDIS_PORT)))?;
+    let client = redis::Client::open(format!(
+        "redis://:{PASSWORD}@{}/",
+        address(member, REDIS_PORT)
+    ))?;
     let connection = client.get_connection_with_timeout(REQUEST_TIMEOUT)?;
     connection.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     Ok(connection)
@@ -75,7 +89,10 @@ impl Store for StaleReads {
         if !is_read_only(steps) {
             return self.writer.execute(steps);
         }
-        let texts: Result<Vec<_>, _> = steps.chunks(1).map(|step| self.reader.execute(step)).collect();
+        let texts: Result<Vec<_>, _> = steps
+            .chunks(1)
+            .map(|step| self.reader.execute(step))
+            .collect();
         Ok(texts?.concat())
     }
 }
@@ -97,7 +114,9 @@ impl Store for Connection {
         } else {
             let queue = |connection: &mut Self| {
                 cmd("MULTI").exec(connection)?;
-                steps.iter().try_for_each(|step| command(step).exec(connection))
+                steps
+                    .iter()
+                    .try_for_each(|step| command(step).exec(connection))
             };
             queue(self).map_err(Failure::refused)?;
             cmd("EXEC").query::<Vec<Value>>(self)

@@ -102,7 +102,9 @@ pub(crate) trait Operator: Sync {
 pub(crate) fn start<'a>(options: &Options, cluster: &'a Cluster) -> Result<Box<dyn System + 'a>> {
     Ok(match options.system {
         SystemName::Bank => Box::new(bank::Bank::start(cluster, options)?),
-        SystemName::DiskPartitions => Box::new(disk_partitions::DiskPartitions::start(cluster, options)?),
+        SystemName::DiskPartitions => {
+            Box::new(disk_partitions::DiskPartitions::start(cluster, options)?)
+        }
         SystemName::Kv => Box::new(kv::Kv::start(cluster, options.engine, options.stale_reads)?),
         SystemName::Etcd => Box::new(etcd::Etcd::start(cluster, options.engine)?),
         SystemName::Sqlite => Box::new(sqlite::Sqlite::start(cluster, options.engine)?),
@@ -111,21 +113,33 @@ pub(crate) fn start<'a>(options: &Options, cluster: &'a Cluster) -> Result<Box<d
 
 /// Returns the workloads that run on every system.
 pub(crate) fn standard_workloads<'a>(system: &'a dyn System) -> [Box<dyn Workload + 'a>; 2] {
-    [Box::new(Registers::new(system)), Box::new(Lists::new(system))]
+    [
+        Box::new(Registers::new(system)),
+        Box::new(Lists::new(system)),
+    ]
 }
 
 fn random_member(cluster: &Cluster, random: &mut Random) -> Result<u64> {
-    random.pick(&cluster.members()).copied().context("the cluster has no members")
+    random
+        .pick(&cluster.members())
+        .copied()
+        .context("the cluster has no members")
 }
 
 /// Returns the ID of the oldest member, and the ID for its successor. The IDs stay consecutive, so no 2 members share a machine.
 fn oldest_and_successor(cluster: &Cluster) -> Result<(u64, u64)> {
     let members = cluster.members();
-    let (oldest, newest) = members.first().zip(members.last()).context("the cluster has no members")?;
+    let (oldest, newest) = members
+        .first()
+        .zip(members.last())
+        .context("the cluster has no members")?;
     Ok((*oldest, newest + 1))
 }
 
 /// Returns a runtime for the clients of the library.
 fn runtime() -> Result<tokio::runtime::Runtime> {
-    Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?)
+    Ok(tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(1)
+        .enable_all()
+        .build()?)
 }

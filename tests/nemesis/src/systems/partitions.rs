@@ -65,7 +65,10 @@ pub(super) struct Hosts<'a, S> {
 impl<'a, S: Partition> Hosts<'a, S> {
     /// Starts the initial hosts.
     pub(super) fn start(cluster: &'a Cluster, options: &Options, service: Service) -> Result<Self> {
-        ensure!(options.engine != Engine::Paxos, "partitions need Raft or Multi-Paxos");
+        ensure!(
+            options.engine != Engine::Paxos,
+            "partitions need Raft or Multi-Paxos"
+        );
         let hosts = Self {
             cluster,
             runtime: runtime()?,
@@ -80,16 +83,26 @@ impl<'a, S: Partition> Hosts<'a, S> {
     }
 
     fn cuts(&self) -> String {
-        self.service.cuts.iter().flat_map(|cut| [" --cut ", cut]).collect()
+        self.service
+            .cuts
+            .iter()
+            .flat_map(|cut| [" --cut ", cut])
+            .collect()
     }
 
     /// Returns the command line of a host. It stays the same at each restart, so the host must find new peers by itself.
     fn command_line(&self, id: u64, peers: &[u64], extra: &str) -> CommandLine {
-        let (program, engine, peers) =
-            ((self.service.program)(), self.engine, address_list(peers, PEER_PORT));
+        let (program, engine, peers) = (
+            (self.service.program)(),
+            self.engine,
+            address_list(peers, PEER_PORT),
+        );
         let (data, listen, clients) = (data(id), address(id, PEER_PORT), address(id, CLIENT_PORT));
-        let planner =
-            if self.has_planner { format!("--zone {} {PLANNER}", id % ZONES) } else { String::new() };
+        let planner = if self.has_planner {
+            format!("--zone {} {PLANNER}", id % ZONES)
+        } else {
+            String::new()
+        };
         let line = format!(
             "{program} --engine {engine} --id {id} --data {data} --listen {listen} --client-listen {clients} \
              --peer {peers} {planner} {extra}"
@@ -99,8 +112,15 @@ impl<'a, S: Partition> Hosts<'a, S> {
 
     /// Returns the client ports of the current hosts, and the secret.
     fn access(&self) -> Result<(Vec<String>, Secret)> {
-        let endpoints = self.cluster.members().into_iter().map(|id| address(id, CLIENT_PORT).to_string());
-        Ok((endpoints.collect(), Secret::from_file(self.cluster.directory.join(SECRET_FILE))?))
+        let endpoints = self
+            .cluster
+            .members()
+            .into_iter()
+            .map(|id| address(id, CLIENT_PORT).to_string());
+        Ok((
+            endpoints.collect(),
+            Secret::from_file(self.cluster.directory.join(SECRET_FILE))?,
+        ))
     }
 
     /// Returns a new client of the current hosts.
@@ -117,7 +137,11 @@ impl<'a, S: Partition> Hosts<'a, S> {
 
     fn report(&self) -> Result<Report> {
         let (endpoints, secret) = self.access()?;
-        let report = async { PartitionsAdmin::remote(self.service.name, endpoints, secret).report().await };
+        let report = async {
+            PartitionsAdmin::remote(self.service.name, endpoints, secret)
+                .report()
+                .await
+        };
         Ok(self.runtime.block_on(report)?)
     }
 
@@ -126,7 +150,10 @@ impl<'a, S: Partition> Hosts<'a, S> {
         let mut via = self.cluster.members();
         self.cluster.retry(arguments, || {
             via.rotate_left(1);
-            match self.cluster.quorate(&via, &format!("partitions {arguments}"), CHANGE_TIMEOUT) {
+            match self
+                .cluster
+                .quorate(&via, &format!("partitions {arguments}"), CHANGE_TIMEOUT)
+            {
                 Err(error) if !self.map().is_ok_and(|map| is_done(&map)) => Err(error),
                 _ => Ok(()),
             }
@@ -154,7 +181,9 @@ impl<'a, S: Partition> Hosts<'a, S> {
     fn split(&self, random: &mut Random) -> Result<bool> {
         if self.has_planner {
             let has_split = |map: &Map| map.partitions().len() > self.service.cuts.len() + 1;
-            return self.wait_for_map("a split by the planner", has_split).map(|_| true);
+            return self
+                .wait_for_map("a split by the planner", has_split)
+                .map(|_| true);
         }
         let before = self.settled_map()?.partitions().len();
         self.run(&format!("split {}", (self.service.split_key)(random)))?;
@@ -164,16 +193,31 @@ impl<'a, S: Partition> Hosts<'a, S> {
     /// Moves a replica, or the leadership, of a random partition.
     fn relocate(&self, change: Change, random: &mut Random) -> Result<()> {
         let map = self.settled_map()?;
-        let group = random.pick(map.partitions()).context("the map has no partitions")?.group;
-        let hosts = map.placement(group).context("the partition has no placement")?.hosts();
-        let replica = *random.pick(hosts).context("the partition has no replicas")?;
+        let group = random
+            .pick(map.partitions())
+            .context("the map has no partitions")?
+            .group;
+        let hosts = map
+            .placement(group)
+            .context("the partition has no placement")?
+            .hosts();
+        let replica = *random
+            .pick(hosts)
+            .context("the partition has no replicas")?;
         if change == Change::TransferLeadership {
-            let is_gone = |map: &Map| map.placement(group).is_none_or(|it| !it.hosts().contains(&replica));
+            let is_gone = |map: &Map| {
+                map.placement(group)
+                    .is_none_or(|it| !it.hosts().contains(&replica))
+            };
             return self.run_until(&format!("transfer {} {replica}", group.0), is_gone);
         }
-        let target = map.hosts().find(|host| !hosts.contains(host)).context("all hosts have a replica")?;
+        let target = map
+            .hosts()
+            .find(|host| !hosts.contains(host))
+            .context("all hosts have a replica")?;
         let has_moved = |map: &Map| {
-            map.placement(group).is_some_and(|it| it.is_settled() && it.hosts().contains(&target))
+            map.placement(group)
+                .is_some_and(|it| it.is_settled() && it.hosts().contains(&target))
         };
         self.run_until(&format!("move {} {replica} {target}", group.0), has_moved)
     }
@@ -181,22 +225,28 @@ impl<'a, S: Partition> Hosts<'a, S> {
     /// Starts a host with an empty disk, which waits to be added.
     fn start_joining(&self, host: u64) -> Result<()> {
         let peers = self.cluster.members();
-        self.cluster.install([host], |id| self.command_line(id, &peers, "--join"))
+        self.cluster
+            .install([host], |id| self.command_line(id, &peers, "--join"))
     }
 
     /// Waits until the planner has moved all partitions off `host`. Each move restarts the timeout, because splits keep adding partitions.
     fn wait_until_drained(&self, host: NodeId) -> Result<()> {
         let mut remaining = usize::MAX;
         while remaining > 0 {
-            remaining = self.cluster.retry(&format!("a replica to leave host {host}"), || {
-                let map = self.map()?;
-                let placements = map.partitions().iter().filter_map(|it| map.placement(it.group));
-                let count = placements
-                    .filter(|it| it.hosts().iter().chain(it.leaving()).any(|it| *it == host))
-                    .count();
-                ensure!(count < remaining, "{map}");
-                Ok(count)
-            })?;
+            remaining = self
+                .cluster
+                .retry(&format!("a replica to leave host {host}"), || {
+                    let map = self.map()?;
+                    let placements = map
+                        .partitions()
+                        .iter()
+                        .filter_map(|it| map.placement(it.group));
+                    let count = placements
+                        .filter(|it| it.hosts().iter().chain(it.leaving()).any(|it| *it == host))
+                        .count();
+                    ensure!(count < remaining, "{map}");
+                    Ok(count)
+                })?;
         }
         Ok(())
     }
@@ -204,7 +254,10 @@ impl<'a, S: Partition> Hosts<'a, S> {
     fn replace_oldest_host(&self) -> Result<()> {
         let (oldest, successor) = oldest_and_successor(self.cluster)?;
         self.start_joining(successor)?;
-        self.run(&format!("add-host {successor} {}", address(successor, PEER_PORT)))?;
+        self.run(&format!(
+            "add-host {successor} {}",
+            address(successor, PEER_PORT)
+        ))?;
         self.run(&format!("drain {oldest}"))?;
         if self.has_planner {
             self.wait_until_drained(NodeId(oldest))?;
@@ -212,8 +265,9 @@ impl<'a, S: Partition> Hosts<'a, S> {
             self.run("plan --run")?;
         }
         self.cluster.allow_exit(oldest);
-        let is_removed =
-            |map: &Map| map.hosts().any(|it| it.0 == successor) && map.hosts().all(|it| it != NodeId(oldest));
+        let is_removed = |map: &Map| {
+            map.hosts().any(|it| it.0 == successor) && map.hosts().all(|it| it != NodeId(oldest))
+        };
         self.run_until(&format!("remove-host {oldest}"), is_removed)?;
         self.cluster.retire(oldest)
     }
@@ -226,7 +280,11 @@ impl<'a, S: Partition> Hosts<'a, S> {
         cluster.degraded(|| {
             cluster.announce(format_args!("host {host} loses its disk"));
             cluster.retire(host)?;
-            let extra = if peers == HOSTS { self.cuts() } else { "--join".to_owned() };
+            let extra = if peers == HOSTS {
+                self.cuts()
+            } else {
+                "--join".to_owned()
+            };
             cluster.install([host], |id| self.command_line(id, &peers, &extra))?;
             sleep(FAULTS_AFTER_LOSS);
             cluster.without_faults(|| self.wait_until_healthy())
@@ -250,11 +308,20 @@ impl<'a, S: Partition> Hosts<'a, S> {
         self.wait_until_healthy()?;
         self.cluster.retry("all replicas to catch up", || {
             let report = self.report()?;
-            let lags = |group: &&GroupReport| group.replicas.iter().any(|it| it.lag_entries != Some(0));
+            let lags =
+                |group: &&GroupReport| group.replicas.iter().any(|it| it.lag_entries != Some(0));
             let lagging: Vec<_> = report.groups().filter(lags).collect();
             ensure!(lagging.is_empty(), "{lagging:?}");
-            let first = report.partitions.first().context("the report has no partitions")?;
-            Ok(first.group.replicas.iter().map(|replica| replica.host.0).collect())
+            let first = report
+                .partitions
+                .first()
+                .context("the report has no partitions")?;
+            Ok(first
+                .group
+                .replicas
+                .iter()
+                .map(|replica| replica.host.0)
+                .collect())
         })
     }
 
@@ -279,7 +346,14 @@ impl<S: Partition> Operator for Hosts<'_, S> {
             // The planner may move the same replica as the operator.
             &[Split, TransferLeadership, ReplaceMember, LoseDisk, BackUp]
         } else {
-            &[Split, MoveReplica, TransferLeadership, ReplaceMember, LoseDisk, BackUp]
+            &[
+                Split,
+                MoveReplica,
+                TransferLeadership,
+                ReplaceMember,
+                LoseDisk,
+                BackUp,
+            ]
         }
     }
 
@@ -302,33 +376,58 @@ impl<S: Partition> Operator for Hosts<'_, S> {
 
     fn recover_from_lost_majority(&self) -> Result<()> {
         let (cluster, (_, first)) = (self.cluster, oldest_and_successor(self.cluster)?);
-        let lost: Vec<_> = self.wait_for_all_replicas()?.into_iter().take(LOST_HOSTS).collect();
-        cluster.announce(format_args!("the hosts {lost:?} are lost, and the other hosts restart"));
+        let lost: Vec<_> = self
+            .wait_for_all_replicas()?
+            .into_iter()
+            .take(LOST_HOSTS)
+            .collect();
+        cluster.announce(format_args!(
+            "the hosts {lost:?} are lost, and the other hosts restart"
+        ));
         cluster.kill(&cluster.members())?;
         lost.iter().try_for_each(|id| cluster.retire(*id))?;
-        cluster.members().into_iter().try_for_each(|id| cluster.start(id))?;
+        cluster
+            .members()
+            .into_iter()
+            .try_for_each(|id| cluster.start(id))?;
         let list: Vec<_> = lost.iter().map(u64::to_string).collect();
         self.run(&format!("recover --lost {}", list.join(",")))?;
         for (old, new) in lost.into_iter().zip(first..) {
             self.start_joining(new)?;
-            self.run(&format!("replace-host {old} {new} {}", address(new, PEER_PORT)))?;
+            self.run(&format!(
+                "replace-host {old} {new} {}",
+                address(new, PEER_PORT)
+            ))?;
         }
         self.wait_until_healthy()?;
         self.restart_all()
     }
 
     fn restore_backup(&self) -> Result<Option<Range<Instant>>> {
-        let Some(time) = lock(&self.backup).clone() else { return Ok(None) };
+        let Some(time) = lock(&self.backup).clone() else {
+            return Ok(None);
+        };
         let (cluster, (_, first)) = (self.cluster, oldest_and_successor(self.cluster)?);
         let hosts: Vec<_> = (first..first + RESTORED_HOSTS).collect();
-        cluster.announce(format_args!("restoring the last backup onto the new hosts {hosts:?}"));
+        cluster.announce(format_args!(
+            "restoring the last backup onto the new hosts {hosts:?}"
+        ));
         let former = first - 1;
         cluster.beside_former_member(former, || {
-            cluster.members().into_iter().try_for_each(|id| cluster.retire(id))?;
+            cluster
+                .members()
+                .into_iter()
+                .try_for_each(|id| cluster.retire(id))?;
             cluster.install(hosts.clone(), |id| self.command_line(id, &hosts, ""))?;
             self.wait_until_healthy()?;
-            cluster.quorate(&hosts, &format!("partitions restore {BACKUP_FILE}"), TIMEOUT)?;
-            cluster.announce(format_args!("adding host {former}, which still runs on its old directory"));
+            cluster.quorate(
+                &hosts,
+                &format!("partitions restore {BACKUP_FILE}"),
+                TIMEOUT,
+            )?;
+            cluster.announce(format_args!(
+                "adding host {former}, which still runs on its old directory"
+            ));
             self.run(&format!("add-host {former} {}", address(former, PEER_PORT)))?;
             sleep(CONTACT_WITH_FORMER_HOST);
             cluster.kill(&hosts)?;

@@ -31,7 +31,9 @@ impl Session {
             "--secret-file",
             SECRET_FILE,
         ]);
-        command.args(["--deadline", &TIMEOUT.as_secs().to_string()]).current_dir(&cluster.directory);
+        command
+            .args(["--deadline", &TIMEOUT.as_secs().to_string()])
+            .current_dir(&cluster.directory);
         Ok(Self(Dialog::start(&mut command)?))
     }
 
@@ -78,7 +80,10 @@ impl Workload for Counters {
 
     fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
         let mut session = Session::open(cluster, &cluster.members())?;
-        let mut counters = (0..).zip(&self.increments).filter(|(_, count)| count.load(Relaxed) > 0);
-        counters.try_for_each(|(counter, count)| session.expect("GET", counter, count.load(Relaxed)))
+        let mut counters = (0..)
+            .zip(&self.increments)
+            .filter(|(_, count)| count.load(Relaxed) > 0);
+        counters
+            .try_for_each(|(counter, count)| session.expect("GET", counter, count.load(Relaxed)))
     }
 }

@@ -36,7 +36,9 @@ pub(super) struct Operation {
 
 impl Operation {
     pub(super) fn may_have_happened(&self) -> bool {
-        self.outcome.as_ref().map_or_else(|failure| failure.may_have_happened, |_| true)
+        self.outcome
+            .as_ref()
+            .map_or_else(|failure| failure.may_have_happened, |_| true)
     }
 }
 
@@ -74,7 +76,9 @@ impl<'a> History<'a> {
     /// Returns the names of the keys that are in use now.
     pub(super) fn active_keys(&self) -> Vec<String> {
         let first = self.successes.get()[1] / WRITES_PER_KEY;
-        (first..first + ACTIVE_KEYS).map(|number| key_name(self.kind, number)).collect()
+        (first..first + ACTIVE_KEYS)
+            .map(|number| key_name(self.kind, number))
+            .collect()
     }
 
     /// Returns the operations. An operation in flight has an unknown outcome.
@@ -90,13 +94,25 @@ impl<'a> History<'a> {
     ) -> Result<()> {
         let mut process = self.processes.fetch_add(1, Relaxed);
         while client.pace() {
-            let member = *client.random.pick(&client.cluster.members()).context("there are no members")?;
-            let Ok(mut store) = self.system.connect(member) else { continue };
+            let member = *client
+                .random
+                .pick(&client.cluster.members())
+                .context("there are no members")?;
+            let Ok(mut store) = self.system.connect(member) else {
+                continue;
+            };
             loop {
                 let transactions = store.divide(generate(&mut client.random));
-                let steps = client.random.pick(&transactions).context("a transaction has no steps")?.clone();
+                let steps = client
+                    .random
+                    .pick(&transactions)
+                    .context("a transaction has no steps")?
+                    .clone();
                 if let Err(failure) = self.execute(&mut *store, &mut process, steps)? {
-                    client.cluster.log(format_args!("{} at member {member}: {failure:?}", self.kind));
+                    client.cluster.log(format_args!(
+                        "{} at member {member}: {failure:?}",
+                        self.kind
+                    ));
                     break;
                 }
                 if client.random.one_in(OPERATIONS_PER_CONNECTION) || !client.pace() {
@@ -109,24 +125,51 @@ impl<'a> History<'a> {
 
     /// Returns a read of each key that was used.
     pub(super) fn all_reads(&self) -> Vec<Step> {
-        let steps = self.operations().into_iter().flat_map(|operation| operation.steps);
+        let steps = self
+            .operations()
+            .into_iter()
+            .flat_map(|operation| operation.steps);
         let keys: BTreeSet<_> = steps.map(|step| step.key).collect();
-        keys.into_iter().map(|key| Step { key, action: Action::Read }).collect()
+        keys.into_iter()
+            .map(|key| Step {
+                key,
+                action: Action::Read,
+            })
+            .collect()
     }
 
     /// Executes reads on a restored cluster in as few transactions as possible, and records each transaction as a read during `time`.
-    pub(super) fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>, steps: &[Step]) -> Result<()> {
+    pub(super) fn read_backup(
+        &self,
+        cluster: &Cluster,
+        time: &Range<Instant>,
+        steps: &[Step],
+    ) -> Result<()> {
         let member = *cluster.members().first().context("there are no members")?;
         let transactions = cluster.retry("a read of the restored cluster", || {
             let mut store = self.system.connect(member)?;
             let transactions = store.divide(steps.to_vec()).into_iter();
-            let read = |steps: Vec<_>| Ok((store.execute(&steps).map_err(|it| anyhow!(it.cause))?, steps));
+            let read = |steps: Vec<_>| {
+                Ok((
+                    store.execute(&steps).map_err(|it| anyhow!(it.cause))?,
+                    steps,
+                ))
+            };
             transactions.map(read).collect::<Result<Vec<_>>>()
         })?;
         let [invoked, completed] = [time.start, time.end].map(|instant| self.time_of(instant));
         for (texts, steps) in transactions {
-            let (process, outcome) = (self.processes.fetch_add(1, Relaxed), Ok(parse(&steps, &texts)?));
-            lock(&self.operations).push(Operation { process, invoked, completed, steps, outcome });
+            let (process, outcome) = (
+                self.processes.fetch_add(1, Relaxed),
+                Ok(parse(&steps, &texts)?),
+            );
+            lock(&self.operations).push(Operation {
+                process,
+                invoked,
+                completed,
+                steps,
+                outcome,
+            });
         }
         Ok(())
     }
@@ -183,7 +226,9 @@ impl<'a> History<'a> {
         };
         match &outcome {
             Ok(_) => self.successes.count(!is_read_only(&steps)),
-            Err(failure) if failure.may_have_happened => *process = self.processes.fetch_add(1, Relaxed),
+            Err(failure) if failure.may_have_happened => {
+                *process = self.processes.fetch_add(1, Relaxed)
+            }
             Err(_) => {}
         }
         let operation = &mut lock(&self.operations)[index];
@@ -195,19 +240,32 @@ impl<'a> History<'a> {
 /// Returns the numbers that each step has read.
 fn parse(steps: &[Step], texts: &[String]) -> Result<Vec<Vec<u64>>> {
     let numbers = |(step, text): (&Step, &String)| match step.action {
-        Action::Read => text.split_whitespace().map(|word| word.parse().ok()).collect(),
+        Action::Read => text
+            .split_whitespace()
+            .map(|word| word.parse().ok())
+            .collect(),
         _ => Some(Vec::new()),
     };
     let reads: Option<_> = steps.iter().zip(texts).map(numbers).collect();
-    reads.filter(|_| steps.len() == texts.len()).with_context(|| format!("{steps:?} returned {texts:?}"))
+    reads
+        .filter(|_| steps.len() == texts.len())
+        .with_context(|| format!("{steps:?} returned {texts:?}"))
 }
 
 /// Returns a sentence with the number of operations of each outcome.
 pub(super) fn summary(operations: &[Operation]) -> String {
-    let succeeded = operations.iter().filter(|operation| operation.outcome.is_ok()).count();
-    let refused = operations.iter().filter(|operation| !operation.may_have_happened()).count();
+    let succeeded = operations
+        .iter()
+        .filter(|operation| operation.outcome.is_ok())
+        .count();
+    let refused = operations
+        .iter()
+        .filter(|operation| !operation.may_have_happened())
+        .count();
     let unknown = operations.len() - succeeded - refused;
-    format!("{succeeded} operations succeeded, {refused} were refused, {unknown} have an unknown outcome")
+    format!(
+        "{succeeded} operations succeeded, {refused} were refused, {unknown} have an unknown outcome"
+    )
 }
 
 /// Joins lines in the order of their times.

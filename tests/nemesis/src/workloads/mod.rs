@@ -40,7 +40,10 @@ pub(crate) trait Workload: Sync {
     /// The default is for a workload that checks each response at once.
     fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
         let [reads, writes] = self.successes().get();
-        cluster.announce(format_args!("{}: {reads} reads, {writes} writes", self.name()));
+        cluster.announce(format_args!(
+            "{}: {reads} reads, {writes} writes",
+            self.name()
+        ));
         Ok(Vec::new())
     }
 }
@@ -87,12 +90,20 @@ impl<'a> Client<'a> {
         cluster: &'a Cluster,
         is_stopped: &'a AtomicBool,
     ) -> Self {
-        Self { number, random, cluster, rate, is_stopped }
+        Self {
+            number,
+            random,
+            cluster,
+            rate,
+            is_stopped,
+        }
     }
 
     /// Waits until the next operation is due. Returns false if the client must stop.
     pub(crate) fn pace(&mut self) -> bool {
-        sleep(Duration::from_micros(self.random.below(2_000_000 / u64::from(self.rate))));
+        sleep(Duration::from_micros(
+            self.random.below(2_000_000 / u64::from(self.rate)),
+        ));
         !self.is_stopped()
     }
 

@@ -54,7 +54,10 @@ pub(crate) struct Failure {
 
 impl Failure {
     pub(crate) fn new(may_have_happened: bool, cause: impl Display) -> Self {
-        Self { may_have_happened, cause: format!("{cause:#}") }
+        Self {
+            may_have_happened,
+            cause: format!("{cause:#}"),
+        }
     }
 
     pub(crate) fn refused(cause: impl Display) -> Self {

@@ -50,7 +50,8 @@ struct Cache {
 impl Cache {
     /// Returns the number of cached entries before `index`.
     fn position(&self, index: u64) -> usize {
-        self.entries.partition_point(|entry| entry.log_id.index < index)
+        self.entries
+            .partition_point(|entry| entry.log_id.index < index)
     }
 }
 
@@ -62,13 +63,21 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn create(directory: &Path) -> io::Result<Self> {
-        let (file, zeros) = (File::create_new(directory.join("log"))?, vec![0; FILL_BYTES]);
+        let (file, zeros) = (
+            File::create_new(directory.join("log"))?,
+            vec![0; FILL_BYTES],
+        );
         // Fill in pieces: in a file that was filled by one write, each sync takes 50 % longer.
-        (0..FILE_BYTES).step_by(FILL_BYTES).try_for_each(|offset| file.write_all_at(&zeros, offset))?;
+        (0..FILE_BYTES)
+            .step_by(FILL_BYTES)
+            .try_for_each(|offset| file.write_all_at(&zeros, offset))?;
         file.sync_all()?;
         let (writer, queue) = mpsc::channel();
         std::thread::spawn(move || write_batches(&file, &queue).expect("the log can be written"));
-        Ok(Self { cache: Arc::default(), writer })
+        Ok(Self {
+            cache: Arc::default(),
+            writer,
+        })
     }
 
     fn cache(&self) -> MutexGuard<'_, Cache> {
@@ -86,7 +95,8 @@ impl Log {
 fn write_batches(file: &File, queue: &mpsc::Receiver<(Record, OnDurable)>) -> io::Result<()> {
     let (mut offset, mut bytes) = (0, Vec::new());
     while let Ok(first) = queue.recv() {
-        let (records, callbacks): (Vec<_>, Vec<_>) = [first].into_iter().chain(queue.try_iter()).unzip();
+        let (records, callbacks): (Vec<_>, Vec<_>) =
+            [first].into_iter().chain(queue.try_iter()).unzip();
         bytes.resize(8, 0);
         bytes = postcard::to_extend(&records, bytes).map_err(io::Error::other)?;
         let header = [bytes.len() as u32, crc32c::crc32c(&bytes[8..])].map(u32::to_le_bytes);
@@ -114,7 +124,10 @@ impl RaftLogReader<Types> for Log {
         };
         let cache = self.cache();
         let entries = cache.entries.range(cache.position(begin)..);
-        Ok(entries.take_while(|entry| range.contains(&entry.log_id.index)).cloned().collect())
+        Ok(entries
+            .take_while(|entry| range.contains(&entry.log_id.index))
+            .cloned()
+            .collect())
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
@@ -127,8 +140,15 @@ impl RaftLogStorage<Types> for Log {
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
         let cache = self.cache();
-        let last_log_id = cache.entries.back().map(|entry| entry.log_id).or(cache.purged);
-        Ok(LogState { last_purged_log_id: cache.purged, last_log_id })
+        let last_log_id = cache
+            .entries
+            .back()
+            .map(|entry| entry.log_id)
+            .or(cache.purged);
+        Ok(LogState {
+            last_purged_log_id: cache.purged,
+            last_log_id,
+        })
     }
 
     async fn get_log_reader(&mut self) -> Self {
@@ -149,7 +169,9 @@ impl RaftLogStorage<Types> for Log {
     {
         let entries: Vec<_> = entries.into_iter().collect();
         self.cache().entries.extend(entries.iter().cloned());
-        self.submit(Record::Entries(entries), move || callback.io_completed(Ok(())))
+        self.submit(Record::Entries(entries), move || {
+            callback.io_completed(Ok(()))
+        })
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

@@ -35,7 +35,10 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(directory: PathBuf) -> Self {
-        Self { state: Arc::default(), directory }
+        Self {
+            state: Arc::default(),
+            directory,
+        }
     }
 
     pub(super) fn applied(&self) -> Option<LogId> {
@@ -80,8 +83,12 @@ impl RaftSnapshotBuilder<Types> for Machine {
         };
         let machine = self.clone();
         let build = move || {
-            let snapshot =
-                Snapshot { meta, snapshot: postcard::to_stdvec(&table).map_err(io::Error::other)?.into() };
+            let snapshot = Snapshot {
+                meta,
+                snapshot: postcard::to_stdvec(&table)
+                    .map_err(io::Error::other)?
+                    .into(),
+            };
             machine.store(snapshot.clone()).map(|()| snapshot)
         };
         spawn_blocking(build).await?
@@ -125,7 +132,13 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: Bytes) -> io::Result<()> {
         let table = postcard::from_bytes(&snapshot).map_err(io::Error::other)?;
-        let (machine, snapshot) = (self.clone(), Snapshot { meta: meta.clone(), snapshot });
+        let (machine, snapshot) = (
+            self.clone(),
+            Snapshot {
+                meta: meta.clone(),
+                snapshot,
+            },
+        );
         spawn_blocking(move || machine.store(snapshot)).await??;
         let mut state = self.state();
         (state.table, state.meta) = (table, meta.clone());

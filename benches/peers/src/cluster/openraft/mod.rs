@@ -63,12 +63,24 @@ pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
     };
     std::fs::create_dir_all(&setup.directory)?;
     let listener = TcpListener::bind(setup.addresses[&setup.id]).await?;
-    let (log, machine) = (Log::create(&setup.directory)?, Machine::new(setup.directory.clone()));
-    let node =
-        Raft::new(setup.id, Arc::new(config.validate()?), network::Dialer, log, machine.clone()).await?;
+    let (log, machine) = (
+        Log::create(&setup.directory)?,
+        Machine::new(setup.directory.clone()),
+    );
+    let node = Raft::new(
+        setup.id,
+        Arc::new(config.validate()?),
+        network::Dialer,
+        log,
+        machine.clone(),
+    )
+    .await?;
     tokio::spawn(network::serve(listener, node.clone()));
     if setup.id == 1 {
-        let members = setup.addresses.iter().map(|(id, address)| (*id, BasicNode::new(address)));
+        let members = setup
+            .addresses
+            .iter()
+            .map(|(id, address)| (*id, BasicNode::new(address)));
         node.initialize(members.collect::<BTreeMap<_, _>>()).await?;
     }
     Ok(Arc::new(Running { node, machine }))
@@ -89,7 +101,9 @@ impl Member for Arc<Running> {
         while self.machine.snapshot_log_id() < applied {
             self.node.trigger().snapshot().await?;
             let wait = self.node.wait(Some(Duration::from_secs(1)));
-            let _ = wait.metrics(|metrics| metrics.snapshot >= applied, "a snapshot").await;
+            let _ = wait
+                .metrics(|metrics| metrics.snapshot >= applied, "a snapshot")
+                .await;
         }
         Ok(())
     }

@@ -12,7 +12,8 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, StreamAppendResult, VoteRequest,
+    VoteResponse,
 };
 use openraft::{BasicNode, OptionalSend, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
@@ -41,11 +42,17 @@ enum Request {
 
 fn framed(socket: TcpStream) -> io::Result<Connection> {
     socket.set_nodelay(true)?;
-    Ok(Framed::with_capacity(socket, LengthDelimitedCodec::new(), BUFFER_BYTES))
+    Ok(Framed::with_capacity(
+        socket,
+        LengthDelimitedCodec::new(),
+        BUFFER_BYTES,
+    ))
 }
 
 fn encode(message: &impl Serialize) -> io::Result<Bytes> {
-    postcard::to_stdvec(message).map(Bytes::from).map_err(io::Error::other)
+    postcard::to_stdvec(message)
+        .map(Bytes::from)
+        .map_err(io::Error::other)
 }
 
 fn decode<T: DeserializeOwned>(frame: io::Result<BytesMut>) -> io::Result<T> {
@@ -66,14 +73,17 @@ async fn serve_connection(socket: TcpStream, node: Node) -> Result<(), Failure> 
         let response = match decode(frame)? {
             Request::Append(append) => encode_result(node.append_entries(append).await?),
             Request::Vote(vote) => encode(&node.vote(vote).await?),
-            Request::Snapshot(vote, meta, snapshot) => {
-                encode(&node.install_full_snapshot(vote, SnapshotOf::<Types, _> { meta, snapshot }).await?)
-            }
+            Request::Snapshot(vote, meta, snapshot) => encode(
+                &node
+                    .install_full_snapshot(vote, SnapshotOf::<Types, _> { meta, snapshot })
+                    .await?,
+            ),
             Request::Stream => {
                 let (sink, frames) = connection.split();
                 let appends = frames.scan((), |(), frame| std::future::ready(decode(frame).ok()));
                 let results = node.stream_append(appends);
-                let responses = results.map(|result| encode_result(result.map_err(io::Error::other)?));
+                let responses =
+                    results.map(|result| encode_result(result.map_err(io::Error::other)?));
                 return Ok(responses.forward(sink).await?);
             }
         };
@@ -102,7 +112,10 @@ impl RaftNetworkFactory<Types> for Dialer {
     type Network = Peer;
 
     async fn new_client(&mut self, _target: u64, node: &BasicNode) -> Peer {
-        Peer { address: node.addr.clone(), idle: None }
+        Peer {
+            address: node.addr.clone(),
+            idle: None,
+        }
     }
 }
 
@@ -125,7 +138,12 @@ impl Peer {
 
     async fn call<T: DeserializeOwned>(&mut self, request: Request) -> io::Result<T> {
         let mut connection = self.send(&request).await?;
-        let response = decode(connection.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?;
+        let response = decode(
+            connection
+                .next()
+                .await
+                .ok_or(io::ErrorKind::UnexpectedEof)?,
+        )?;
         self.idle = Some(connection);
         Ok(response)
     }
@@ -139,7 +157,10 @@ impl RaftNetworkV2<Types> for Peer {
         rpc: AppendEntriesRequest<Types>,
         _option: RPCOption,
     ) -> Rpc<AppendResult<Types>> {
-        self.call(Request::Append(rpc)).await.map(decode_result).map_err(unreachable)
+        self.call(Request::Append(rpc))
+            .await
+            .map(decode_result)
+            .map_err(unreachable)
     }
 
     fn stream_append<'s, S>(
@@ -151,9 +172,14 @@ impl RaftNetworkV2<Types> for Peer {
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let (sink, frames) = self.send(&Request::Stream).await.map_err(unreachable)?.split();
-            let sending =
-                AbortOnDropHandle::new(tokio::spawn(input.map(|append| encode(&append)).forward(sink)));
+            let (sink, frames) = self
+                .send(&Request::Stream)
+                .await
+                .map_err(unreachable)?
+                .split();
+            let sending = AbortOnDropHandle::new(tokio::spawn(
+                input.map(|append| encode(&append)).forward(sink),
+            ));
             let results = frames.map(move |frame| {
                 let _lives_as_long_as_the_responses = &sending;
                 decode(frame).map(decode_result)
@@ -162,7 +188,11 @@ impl RaftNetworkV2<Types> for Peer {
         })
     }
 
-    async fn vote(&mut self, rpc: VoteRequest<Types>, _option: RPCOption) -> Rpc<VoteResponse<Types>> {
+    async fn vote(
+        &mut self,
+        rpc: VoteRequest<Types>,
+        _option: RPCOption,
+    ) -> Rpc<VoteResponse<Types>> {
         self.call(Request::Vote(rpc)).await.map_err(unreachable)
     }
 
@@ -173,7 +203,9 @@ impl RaftNetworkV2<Types> for Peer {
         _cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let response = self.call(Request::Snapshot(vote, snapshot.meta, snapshot.snapshot)).await;
+        let response = self
+            .call(Request::Snapshot(vote, snapshot.meta, snapshot.snapshot))
+            .await;
         response.map_err(|error| StreamingError::Unreachable(Unreachable::new(&error)))
     }
 }

@@ -42,7 +42,10 @@ impl<T: Random> Random for Vec<T> {
 impl<T: Random> Random for Nested<T> {
     fn random(prng: &mut Prng) -> Self {
         Self {
-            by_name: any::<Vec<T>>(prng).into_iter().map(|it| (any(prng), (any(prng), it))).collect(),
+            by_name: any::<Vec<T>>(prng)
+                .into_iter()
+                .map(|it| (any(prng), (any(prng), it)))
+                .collect(),
             after: any(prng),
         }
     }
@@ -54,7 +57,10 @@ macro_rules! types {
     };
 }
 
-#[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+#[allow(
+    clippy::trivially_copy_pass_by_ref,
+    reason = "serde passes a reference"
+)]
 fn signed<S: Serializer>(number: &u32, to: S) -> Result<S::Ok, S::Error> {
     to.serialize_i64((*number).into())
 }
@@ -62,13 +68,18 @@ fn signed<S: Serializer>(number: &u32, to: S) -> Result<S::Ok, S::Error> {
 mod text {
     use serde::{Deserialize, Deserializer, Serializer, de};
 
-    #[allow(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+    #[allow(
+        clippy::trivially_copy_pass_by_ref,
+        reason = "serde passes a reference"
+    )]
     pub(super) fn serialize<S: Serializer>(number: &u32, to: S) -> Result<S::Ok, S::Error> {
         to.collect_str(number)
     }
 
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<u32, D::Error> {
-        String::deserialize(from)?.parse().map_err(de::Error::custom)
+        String::deserialize(from)?
+            .parse()
+            .map_err(de::Error::custom)
     }
 }
 

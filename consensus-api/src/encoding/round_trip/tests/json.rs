@@ -10,12 +10,21 @@ pub(super) fn json_refusal<T>(value: &T) -> Option<String>
 where
     T: Serialize + DeserializeOwned + Clone + PartialEq + Debug + Send + 'static,
 {
-    let round_trips = |bytes: &Vec<u8>| serde_json::from_slice::<T>(bytes).is_ok_and(|it| it == *value);
+    let round_trips =
+        |bytes: &Vec<u8>| serde_json::from_slice::<T>(bytes).is_ok_and(|it| it == *value);
     let expected = serde_json::to_vec(value).ok().filter(round_trips);
     let (encoded, mut snapshot) = (Json(value.clone()).into_bytes(), Vec::new());
     let written = <Json<T> as StateFormat<T>>::snapshot(value.clone()).write_to(&mut snapshot);
-    assert_eq!(encoded.clone().ok().map(Vec::from), expected, "{value:?}: {encoded:?}");
-    assert_eq!(written.is_ok().then_some(snapshot), expected, "{value:?}: {written:?}");
+    assert_eq!(
+        encoded.clone().ok().map(Vec::from),
+        expected,
+        "{value:?}: {encoded:?}"
+    );
+    assert_eq!(
+        written.is_ok().then_some(snapshot),
+        expected,
+        "{value:?}: {written:?}"
+    );
     encoded.err().map(|error| error.0)
 }
 
@@ -23,12 +32,26 @@ where
 fn json_self_describing_types_and_floats_are_accepted() {
     for seed in 0..SEEDS {
         let prng = &mut Prng::of(seed, NodeId(1));
-        let tagged =
-            (Untagged::random(prng), OneUntagged::random(prng), Tagged::random(prng), Adjacent::random(prng));
-        let fields = (Flattened::random(prng), Document::random(prng), Delete::random(prng));
+        let tagged = (
+            Untagged::random(prng),
+            OneUntagged::random(prng),
+            Tagged::random(prng),
+            Adjacent::random(prng),
+        );
+        let fields = (
+            Flattened::random(prng),
+            Document::random(prng),
+            Delete::random(prng),
+        );
         assert_eq!(json_refusal(&(tagged, fields)), None);
         let bits = prng.below(0x7ff << 52);
-        assert_eq!(json_refusal(&(f64::from_bits(bits), f32::from_bits((bits % (0xff << 23)) as u32))), None);
+        assert_eq!(
+            json_refusal(&(
+                f64::from_bits(bits),
+                f32::from_bits((bits % (0xff << 23)) as u32)
+            )),
+            None
+        );
     }
 }
 
@@ -57,9 +80,18 @@ fn json_lossy_values_are_rejected() {
         (json_refusal(&BTreeMap::from([((1, 2), 3)])), "map keys"),
         (json_refusal(&nested(128)), "nested too deeply"),
         (json_refusal(&Shadowed::Long { x: 1, y: 2 }), "`untagged`"),
-        (Json(Twins::Withdraw(5)).into_bytes().err().map(|error| error.0), "`untagged`"),
+        (
+            Json(Twins::Withdraw(5))
+                .into_bytes()
+                .err()
+                .map(|error| error.0),
+            "`untagged`",
+        ),
     ] {
-        assert!(refusal.as_ref().is_some_and(|it| it.contains(cause)), "{cause}: {refusal:?}");
+        assert!(
+            refusal.as_ref().is_some_and(|it| it.contains(cause)),
+            "{cause}: {refusal:?}"
+        );
     }
 }
 

@@ -22,12 +22,23 @@ impl StateMachine for List {
 }
 
 fn list(len: u32) -> List {
-    (0..len).fold(List::default(), |next, value| List { value, next: Some(Box::new(next)) })
+    (0..len).fold(List::default(), |next, value| List {
+        value,
+        next: Some(Box::new(next)),
+    })
 }
 
 #[test]
 fn protobuf_command_and_snapshot_round_trip() {
-    assert_eq!(Protobuf(List { value: 5, next: None }).into_bytes().unwrap()[..], [8, 5]);
+    assert_eq!(
+        Protobuf(List {
+            value: 5,
+            next: None
+        })
+        .into_bytes()
+        .unwrap()[..],
+        [8, 5]
+    );
     assert_eq!(Protobuf(list(50)).round_trip(), Ok(Protobuf(list(50))));
     let (mut bytes, mut restored) = (Vec::new(), List::default());
     list(50).snapshot().write_to(&mut bytes).unwrap();
@@ -37,7 +48,18 @@ fn protobuf_command_and_snapshot_round_trip() {
 
 #[test]
 fn protobuf_beyond_recursion_limit_is_rejected() {
-    let command = Protobuf(list(150)).encode(&mut bytes::BytesMut::new()).unwrap_err().to_string();
-    let snapshot = list(150).snapshot().write_to(&mut Vec::new()).unwrap_err().to_string();
-    assert!([command, snapshot].iter().all(|it| it.contains("::List`") && it.contains("at most 100")));
+    let command = Protobuf(list(150))
+        .encode(&mut bytes::BytesMut::new())
+        .unwrap_err()
+        .to_string();
+    let snapshot = list(150)
+        .snapshot()
+        .write_to(&mut Vec::new())
+        .unwrap_err()
+        .to_string();
+    assert!(
+        [command, snapshot]
+            .iter()
+            .all(|it| it.contains("::List`") && it.contains("at most 100"))
+    );
 }

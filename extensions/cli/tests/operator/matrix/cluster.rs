@@ -9,7 +9,9 @@ use quorate::config::RecoveryMode;
 use quorate::engine::Engine;
 use quorate::host::SharedFileLog;
 use quorate::runtime::EngineChoice;
-use quorate::{ClientListener, FileLog, Host, MultiPaxos, Node, NodeConfig, NodeId, Paxos, Raft, StartError};
+use quorate::{
+    ClientListener, FileLog, Host, MultiPaxos, Node, NodeConfig, NodeId, Paxos, Raft, StartError,
+};
 use quorate_partitions::{Map, Partitions};
 use tests::wait::eventually;
 use tests::{ClusterSetup, short_segments};
@@ -50,7 +52,13 @@ impl<S: State> Cluster<S> {
     /// Returns a cluster whose three initial members have not started.
     pub(super) fn new(name: &'static str, place: Place, engine: EngineKind, version: u32) -> Self {
         let setup = ClusterSetup::new(name, 1..=3).config(NodeConfig::default().keep_bytes(0));
-        Self { place, engine, version, setup, members: BTreeMap::new() }
+        Self {
+            place,
+            engine,
+            version,
+            setup,
+            members: BTreeMap::new(),
+        }
     }
 
     pub(super) fn log_directory(&self, id: u64) -> PathBuf {
@@ -71,7 +79,11 @@ impl<S: State> Cluster<S> {
         }
     }
 
-    pub(super) async fn try_start(&mut self, id: u64, mode: RecoveryMode) -> Result<(), StartError> {
+    pub(super) async fn try_start(
+        &mut self,
+        id: u64,
+        mode: RecoveryMode,
+    ) -> Result<(), StartError> {
         let member = match self.engine.name {
             name if name == Raft::NAME => self.launch::<Raft>(id, mode).await,
             name if name == MultiPaxos::NAME => self.launch::<MultiPaxos>(id, mode).await,
@@ -89,39 +101,68 @@ impl<S: State> Cluster<S> {
         let (setup, config) = (&self.setup, short_segments().confirmed(mode));
         let (joins, mut member) = (
             !setup.members.contains(&id),
-            Member { host: None, node: None, partitions: None, listener: None },
+            Member {
+                host: None,
+                node: None,
+                partitions: None,
+                listener: None,
+            },
         );
         if self.place == Place::Node {
             let log = FileLog::open_with_config(self.log_directory(id), config)?;
-            member.node = Some(setup.builder_on(id, self.state(id), log).engine::<E>().start()?);
+            member.node = Some(
+                setup
+                    .builder_on(id, self.state(id), log)
+                    .engine::<E>()
+                    .start()?,
+            );
             return Ok(member);
         }
-        let host = Host::builder(setup.name, id).engine::<E>().group_config(setup.config.clone());
+        let host = Host::builder(setup.name, id)
+            .engine::<E>()
+            .group_config(setup.config.clone());
         let log = SharedFileLog::open_with_config(self.log_directory(id), config)?;
-        let host = host.storage(log).transport(setup.network.transport(id)).start()?;
+        let host = host
+            .storage(log)
+            .transport(setup.network.transport(id))
+            .start()?;
         let started = if self.place == Place::Group {
             let group = host.group(GROUP, setup.members.clone(), self.state(id));
-            if joins { group.join() } else { group }.start().map(|node| member.node = Some(node))
+            if joins { group.join() } else { group }
+                .start()
+                .map(|node| member.node = Some(node))
         } else {
             let builder = S::partitions(&host, &self.state_directory(id), self.version);
-            let builder =
-                if joins { builder.join() } else { builder.hosts(setup.members.clone()).by_range([""]) };
-            builder.start().map(|partitions| member.partitions = Some(partitions))
+            let builder = if joins {
+                builder.join()
+            } else {
+                builder.hosts(setup.members.clone()).by_range([""])
+            };
+            builder
+                .start()
+                .map(|partitions| member.partitions = Some(partitions))
         };
         if started.is_err() {
             host.shutdown().await;
         }
         if let Some(partitions) = &member.partitions {
-            let access =
-                ClientAccess::default().secret(Permission::Administer, Secret::new(crate::SECRET).unwrap());
+            let access = ClientAccess::default()
+                .secret(Permission::Administer, Secret::new(crate::SECRET).unwrap());
             member.listener = Some(partitions.listen("127.0.0.1:0", access).await.unwrap());
         }
-        started.map(|()| Member { host: Some(host.erased()), ..member })
+        started.map(|()| Member {
+            host: Some(host.erased()),
+            ..member
+        })
     }
 
     pub(super) async fn stop(&mut self, ids: impl IntoIterator<Item = u64>) {
-        for Member { host, node, partitions, listener } in
-            ids.into_iter().filter_map(|id| self.members.remove(&id))
+        for Member {
+            host,
+            node,
+            partitions,
+            listener,
+        } in ids.into_iter().filter_map(|id| self.members.remove(&id))
         {
             drop(listener);
             if let Some(partitions) = partitions {
@@ -161,17 +202,28 @@ impl<S: State> Cluster<S> {
 
     /// Returns the client address of a host of partitions.
     pub(super) fn endpoint(&self, id: u64) -> String {
-        self.members[&id].listener.as_ref().unwrap().local_addr().to_string()
+        self.members[&id]
+            .listener
+            .as_ref()
+            .unwrap()
+            .local_addr()
+            .to_string()
     }
 
     /// Waits until member `id` votes on its current disk.
     pub(super) async fn wait_until_voter(&self, id: u64) {
         if let Some(partitions) = &self.members[&id].partitions {
-            return eventually("the host has caught up", async || partitions.caught_up().await).await;
+            return eventually("the host has caught up", async || {
+                partitions.caught_up().await
+            })
+            .await;
         }
         let node = self.node(id);
         let votes = async || {
-            let (members, store) = (node.members().await.ok()?, node.log_position().await.ok()?.store);
+            let (members, store) = (
+                node.members().await.ok()?,
+                node.log_position().await.ok()?.store,
+            );
             (members.is_voter(NodeId(id)) && members.store(NodeId(id)) == Some(store)).then_some(())
         };
         eventually("the member votes", votes).await;

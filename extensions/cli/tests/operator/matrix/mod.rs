@@ -62,15 +62,26 @@ const fn with_fixed_members(procedure: Procedure, place: Place, cell: Cell) -> C
 }
 
 async fn check_cell<S: State>(engine: EngineKind, place: Place, procedure: Procedure, cell: Cell) {
-    let mut cluster =
-        Cluster::<S>::new(NAME, place, engine, u32::from(procedure != Procedure::RollingUpgrade));
+    let mut cluster = Cluster::<S>::new(
+        NAME,
+        place,
+        engine,
+        u32::from(procedure != Procedure::RollingUpgrade),
+    );
     cluster.start(1..=3).await;
     let mut workload = Workload::begin(&cluster).await;
     if let Refused(expected) = cell {
         let backup = back_up(&cluster).await;
-        let refusal = procedure.run(&mut cluster, &mut workload).await.unwrap_err();
+        let refusal = procedure
+            .run(&mut cluster, &mut workload)
+            .await
+            .unwrap_err();
         assert!(refusal.contains(expected), "{refusal}");
-        let engine = if procedure == Procedure::EngineChange { other_engine(engine) } else { engine };
+        let engine = if procedure == Procedure::EngineChange {
+            other_engine(engine)
+        } else {
+            engine
+        };
         restore(&mut cluster, &backup, engine).await;
     } else {
         procedure.run(&mut cluster, &mut workload).await.unwrap();
@@ -86,18 +97,40 @@ async fn check_cell<S: State>(engine: EngineKind, place: Place, procedure: Proce
 /// Checks the cells of the state `S`, and names all that fail.
 async fn check<S: State>(engine: EngineKind) {
     let cells = MATRIX.into_iter().flat_map(|(procedure, row)| {
-        [Place::Node, Place::Group, Place::Partition].into_iter().zip(row).map(move |(place, cells)| {
-            let (cell, has_changes) =
-                (cells[usize::from(S::IS_ON_DISK)], engine.capabilities.membership_change);
-            (place, procedure, if has_changes { cell } else { with_fixed_members(procedure, place, cell) })
-        })
+        [Place::Node, Place::Group, Place::Partition]
+            .into_iter()
+            .zip(row)
+            .map(move |(place, cells)| {
+                let (cell, has_changes) = (
+                    cells[usize::from(S::IS_ON_DISK)],
+                    engine.capabilities.membership_change,
+                );
+                (
+                    place,
+                    procedure,
+                    if has_changes {
+                        cell
+                    } else {
+                        with_fixed_members(procedure, place, cell)
+                    },
+                )
+            })
     });
     let run = |(place, procedure, cell)| async move {
-        let outcome = AssertUnwindSafe(check_cell::<S>(engine, place, procedure, cell)).catch_unwind().await;
-        outcome.is_err().then_some((place, procedure)).inspect(|cell| eprintln!("{cell:?} has failed"))
+        let outcome = AssertUnwindSafe(check_cell::<S>(engine, place, procedure, cell))
+            .catch_unwind()
+            .await;
+        outcome
+            .is_err()
+            .then_some((place, procedure))
+            .inspect(|cell| eprintln!("{cell:?} has failed"))
     };
     let outcomes = stream::iter(cells.filter(|(.., cell)| !matches!(cell, Skipped))).map(run);
-    let failed: Vec<_> = outcomes.buffer_unordered(CELLS_MAX).filter_map(async |it| it).collect().await;
+    let failed: Vec<_> = outcomes
+        .buffer_unordered(CELLS_MAX)
+        .filter_map(async |it| it)
+        .collect()
+        .await;
     assert_eq!(failed, []);
 }
 

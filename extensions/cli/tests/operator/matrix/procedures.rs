@@ -59,7 +59,10 @@ impl Procedure {
             Self::Quarantine => {
                 require_membership_changes(cluster).await?;
                 stop_and_damage(cluster, 3).await;
-                cluster.try_start(3, RecoveryMode::Quarantine).await.unwrap();
+                cluster
+                    .try_start(3, RecoveryMode::Quarantine)
+                    .await
+                    .unwrap();
             }
             Self::Truncation => {
                 stop_and_damage(cluster, 1).await;
@@ -71,24 +74,41 @@ impl Procedure {
             Self::LostDatabase => {
                 cluster.stop([3]).await;
                 let snapshots = cluster.log_directory(3).join("snapshots");
-                fs::remove_dir_all(if S::IS_ON_DISK { cluster.state_directory(3) } else { snapshots })
-                    .unwrap();
-                cluster.try_start(3, RecoveryMode::Strict).await.map_err(refusal)?;
+                fs::remove_dir_all(if S::IS_ON_DISK {
+                    cluster.state_directory(3)
+                } else {
+                    snapshots
+                })
+                .unwrap();
+                cluster
+                    .try_start(3, RecoveryMode::Strict)
+                    .await
+                    .map_err(refusal)?;
             }
             Self::OlderDatabase => put_back_older_database(cluster, workload).await,
             Self::NewMember if cluster.place == Place::Partition => {
                 cluster.start([4]).await;
                 let partitions = cluster.partitions(1);
-                eventually("the host is added", async || partitions.add_host(4, "").await).await;
-                partitions.move_replica(Map::FIRST_GROUP, 3, 4).await.unwrap();
+                eventually("the host is added", async || {
+                    partitions.add_host(4, "").await
+                })
+                .await;
+                partitions
+                    .move_replica(Map::FIRST_GROUP, 3, 4)
+                    .await
+                    .unwrap();
             }
             Self::NewMember => {
                 require_membership_changes(cluster).await?;
                 cluster.start([4]).await;
                 add(cluster, 4).await;
             }
-            Self::BackupAndRestore => restore(cluster, &back_up(cluster).await, cluster.engine).await,
-            Self::Recovery if cluster.place == Place::Partition => recover_partitions(cluster).await,
+            Self::BackupAndRestore => {
+                restore(cluster, &back_up(cluster).await, cluster.engine).await
+            }
+            Self::Recovery if cluster.place == Place::Partition => {
+                recover_partitions(cluster).await
+            }
             Self::Recovery => {
                 cluster.stop(IDS).await;
                 recover_node(cluster).await?;
@@ -113,7 +133,9 @@ async fn require_membership_changes<S: State>(cluster: &Cluster<S>) -> Result<()
     if cluster.engine.capabilities.membership_change {
         return Ok(());
     }
-    Err(refusal(cluster.node(1).add_learner(4, "").await.unwrap_err()))
+    Err(refusal(
+        cluster.node(1).add_learner(4, "").await.unwrap_err(),
+    ))
 }
 
 /// Stops member `id`, and damages an entry that follows all commands of the workload. Asserts that the member refuses its log.
@@ -125,22 +147,39 @@ async fn stop_and_damage<S: State>(cluster: &mut Cluster<S>, id: u64) {
     }
     cluster.stop([id]).await;
     flip_in_segment(&cluster.log_directory(id), b"the damaged entry");
-    let refused = refusal(cluster.try_start(id, RecoveryMode::Strict).await.unwrap_err());
+    let refused = refusal(
+        cluster
+            .try_start(id, RecoveryMode::Strict)
+            .await
+            .unwrap_err(),
+    );
     assert!(refused.contains("is damaged"), "{refused}");
 }
 
 async fn truncate<S: State>(cluster: &Cluster<S>, id: u64) {
     let command = format!("log truncate {}", cluster.log_directory(id).display());
     let (_, shown) = crate::quorate("", &command).await;
-    let store = shown.split("--accept-loss-of ").nth(1).and_then(|rest| rest.get(..32));
-    let (code, output) =
-        crate::quorate("", &format!("{command} --accept-loss-of {}", store.expect(&shown))).await;
+    let store = shown
+        .split("--accept-loss-of ")
+        .nth(1)
+        .and_then(|rest| rest.get(..32));
+    let (code, output) = crate::quorate(
+        "",
+        &format!("{command} --accept-loss-of {}", store.expect(&shown)),
+    )
+    .await;
     assert_eq!(code, 0, "{output}");
 }
 
 async fn add<S: State>(cluster: &Cluster<S>, id: u64) {
-    eventually("the learner is added", async || cluster.node(1).add_learner(id, "").await).await;
-    eventually("the learner is promoted", async || cluster.node(1).promote(id).await).await;
+    eventually("the learner is added", async || {
+        cluster.node(1).add_learner(id, "").await
+    })
+    .await;
+    eventually("the learner is promoted", async || {
+        cluster.node(1).promote(id).await
+    })
+    .await;
 }
 
 /// A host of partitions returns by itself. Any other member is removed, and added again with empty directories.
@@ -154,7 +193,10 @@ async fn lose_log<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
     }
     assert_eq!(started.is_err(), S::IS_ON_DISK, "{started:?}");
     cluster.stop([3]).await;
-    eventually("the member is removed", async || cluster.node(1).remove(3).await).await;
+    eventually("the member is removed", async || {
+        cluster.node(1).remove(3).await
+    })
+    .await;
     fs::remove_dir_all(cluster.setup.directory(3)).unwrap();
     cluster.start([3]).await;
     add(cluster, 3).await;
@@ -183,7 +225,12 @@ pub(super) async fn back_up<S: State>(cluster: &Cluster<S>) -> Vec<u8> {
 
 fn new_member<S: State>(new: &Cluster<S>, id: u64) -> NewMember {
     fs::create_dir_all(new.setup.directory(id)).unwrap();
-    NewMember::new(new.setup.name, NodeId(id), IDS.map(NodeId), new.log_directory(id))
+    NewMember::new(
+        new.setup.name,
+        NodeId(id),
+        IDS.map(NodeId),
+        new.log_directory(id),
+    )
 }
 
 /// Replaces `cluster` by a restored cluster. The backup of a group is restored as nodes.
@@ -193,26 +240,42 @@ pub(super) async fn restore<S: State>(cluster: &mut Cluster<S>, backup: &[u8], e
         *cluster = Cluster::new("restored", Place::Partition, engine, 1);
         cluster.start(IDS).await;
         cluster.partitions(1).ready().await.unwrap();
-        cluster.partitions(1).restore(Cursor::new(backup)).await.unwrap();
+        cluster
+            .partitions(1)
+            .restore(Cursor::new(backup))
+            .await
+            .unwrap();
         return;
     }
     *cluster = Cluster::new("restored", Place::Node, engine, 1);
     for id in IDS {
-        let opened = OpenBackup::open(Cursor::new(backup.to_vec())).await.unwrap();
-        offline::restore_unchecked(opened, engine, &new_member(cluster, id)).await.unwrap();
+        let opened = OpenBackup::open(Cursor::new(backup.to_vec()))
+            .await
+            .unwrap();
+        offline::restore_unchecked(opened, engine, &new_member(cluster, id))
+            .await
+            .unwrap();
     }
     cluster.start(IDS).await;
 }
 
 /// Replaces the stopped `cluster` by a cluster from the directories of member 1.
 async fn recover_node<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
-    let survivor = Survivor::open(cluster.log_directory(1)).await.map_err(refusal)?;
-    let (new, store) = (Cluster::new("recovered", Place::Node, cluster.engine, 1), survivor.log().store());
+    let survivor = Survivor::open(cluster.log_directory(1))
+        .await
+        .map_err(refusal)?;
+    let (new, store) = (
+        Cluster::new("recovered", Place::Node, cluster.engine, 1),
+        survivor.log().store(),
+    );
     for id in IDS {
-        let database =
-            S::IS_ON_DISK.then(|| DatabaseCopy::new(cluster.state_directory(1), new.state_directory(id)));
+        let database = S::IS_ON_DISK
+            .then(|| DatabaseCopy::new(cluster.state_directory(1), new.state_directory(id)));
         let member = new_member(&new, id);
-        survivor.unsafe_bootstrap_deferred(&member, &store.to_string(), database.as_ref()).await.unwrap();
+        survivor
+            .unsafe_bootstrap_deferred(&member, &store.to_string(), database.as_ref())
+            .await
+            .unwrap();
     }
     drop(survivor);
     *cluster = new;
@@ -228,18 +291,29 @@ async fn recover_partitions<S: State>(cluster: &mut Cluster<S>) {
     partitions.unsafe_recover(&plan).await.unwrap();
     for (old, new) in [(2, 4), (3, 5)] {
         cluster.start([new]).await;
-        eventually("the host is replaced", async || partitions.replace_host(old, new, "").await).await;
+        eventually("the host is replaced", async || {
+            partitions.replace_host(old, new, "").await
+        })
+        .await;
     }
 }
 
 /// Returns the engine to which the matrix changes a cluster.
 pub(super) fn other_engine(engine: EngineKind) -> EngineKind {
-    if engine.name == Raft::NAME { EngineKind::of::<MultiPaxos>() } else { EngineKind::of::<Raft>() }
+    if engine.name == Raft::NAME {
+        EngineKind::of::<MultiPaxos>()
+    } else {
+        EngineKind::of::<Raft>()
+    }
 }
 
 /// Changes the engine under the cluster's name.
 async fn convert<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
-    async fn copy<Old: Engine, New: Engine>(old: FileLog, id: u64, new: FileLog) -> Result<(), Refusal> {
+    async fn copy<Old: Engine, New: Engine>(
+        old: FileLog,
+        id: u64,
+        new: FileLog,
+    ) -> Result<(), Refusal> {
         change_engine::<Old, New>(super::NAME, (NodeId(1), old), (NodeId(id), new))
             .await
             .map(drop)
@@ -250,7 +324,10 @@ async fn convert<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
     let mut new = Cluster::new(super::NAME, cluster.place, other_engine(cluster.engine), 1);
     if cluster.place != Place::Node {
         cluster.engine = new.engine;
-        return cluster.try_start(1, RecoveryMode::Strict).await.map_err(refusal);
+        return cluster
+            .try_start(1, RecoveryMode::Strict)
+            .await
+            .map_err(refusal);
     }
     for id in IDS {
         let [old, log] =
@@ -262,7 +339,9 @@ async fn convert<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
         }
     }
     for id in IDS {
-        new.try_start(id, RecoveryMode::Strict).await.map_err(refusal)?;
+        new.try_start(id, RecoveryMode::Strict)
+            .await
+            .map_err(refusal)?;
     }
     *cluster = new;
     Ok(())

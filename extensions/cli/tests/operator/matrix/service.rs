@@ -5,7 +5,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
-use quorate::disk::{ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk};
+use quorate::disk::{
+    ApplyBatch, DigestView, DiskError, DiskQueryable, DiskStateMachine, Export, OnDisk,
+};
 use quorate::host::Host;
 use quorate::machine::{LogTime, Member};
 use quorate::{ApplyContext, Queryable, StateMachine, snapshot_with_serde};
@@ -56,7 +58,10 @@ impl State for Memory {
     const IS_ON_DISK: bool = false;
 
     fn open(_: &Path, version: u32) -> Self {
-        Self { jobs: Jobs::default(), is_old: version == 0 }
+        Self {
+            jobs: Jobs::default(),
+            is_old: version == 0,
+        }
     }
 
     fn partitions<D: 'static, E: 'static>(
@@ -76,7 +81,9 @@ impl StateMachine for Memory {
         match operation {
             Operation::Job(command) => return self.jobs.apply(at, command),
             Operation::Insert(jobs) => self.jobs = *jobs,
-            Operation::Delete(range) if range.contains(KEY.as_bytes()) => self.jobs = Jobs::default(),
+            Operation::Delete(range) if range.contains(KEY.as_bytes()) => {
+                self.jobs = Jobs::default()
+            }
             Operation::Delete(_) | Operation::Mark(_) => {}
         }
         Response::default()
@@ -87,11 +94,17 @@ impl StateMachine for Memory {
     }
 
     fn version_needed(operation: &Operation) -> u32 {
-        if let Operation::Job(command) = operation { Jobs::version_needed(command) } else { 0 }
+        if let Operation::Job(command) = operation {
+            Jobs::version_needed(command)
+        } else {
+            0
+        }
     }
 
     fn next_timer(&self) -> Option<(LogTime, Operation)> {
-        self.jobs.next_timer().map(|(due, command)| (due, Operation::Job(command)))
+        self.jobs
+            .next_timer()
+            .map(|(due, command)| (due, Operation::Job(command)))
     }
 
     fn members_changed(members: &[Member]) -> Option<Operation> {
@@ -134,9 +147,16 @@ pub(super) struct Database {
 impl Database {
     fn open(directory: &Path, version: u32) -> Result<Self, DiskError> {
         let file = directory.join("database.json");
-        let content =
-            if file.exists() { serde_json::from_slice(&fs::read(&file)?)? } else { Mutex::default() };
-        Ok(Self { file, content, version })
+        let content = if file.exists() {
+            serde_json::from_slice(&fs::read(&file)?)?
+        } else {
+            Mutex::default()
+        };
+        Ok(Self {
+            file,
+            content,
+            version,
+        })
     }
 
     fn memory(&self) -> Memory {
@@ -156,7 +176,8 @@ impl State for OnDisk<Database> {
         directory: &Path,
         version: u32,
     ) -> PartitionsBuilder<Self, D, E> {
-        Partitions::open_on_disk(host, directory, move |path| Database::open(path, version)).unwrap()
+        Partitions::open_on_disk(host, directory, move |path| Database::open(path, version))
+            .unwrap()
     }
 }
 
@@ -184,13 +205,19 @@ impl DiskStateMachine for Database {
     fn export(&self) -> Result<Export, DiskError> {
         let memory = self.memory();
         Ok(Export::new(move |directory| {
-            Self { content: Mutex::new((memory, BTreeMap::new())), ..Self::open(directory, 0)? }.flush()
+            Self {
+                content: Mutex::new((memory, BTreeMap::new())),
+                ..Self::open(directory, 0)?
+            }
+            .flush()
         }))
     }
 
     fn digest_view(&self) -> Result<DigestView, DiskError> {
         let memory = self.memory();
-        Ok(DigestView::new(move |digest| Ok(serde_json::to_vec(&memory).map(|row| digest.add([row]))?)))
+        Ok(DigestView::new(move |digest| {
+            Ok(serde_json::to_vec(&memory).map(|row| digest.add([row]))?)
+        }))
     }
 
     fn next_timer(&self) -> Result<Option<(LogTime, Operation)>, DiskError> {
@@ -229,9 +256,12 @@ impl DiskPartition for Database {
     }
 
     fn copy_range(&self, range: &KeyRange, _: usize) -> Result<Option<Page<Operation>>, DiskError> {
-        let jobs =
-            Some(self.query(())).filter(|jobs| range.contains(KEY.as_bytes()) && *jobs != Jobs::default());
-        Ok(jobs.map(|jobs| Page { command: Operation::Insert(jobs.into()), next: None }))
+        let jobs = Some(self.query(()))
+            .filter(|jobs| range.contains(KEY.as_bytes()) && *jobs != Jobs::default());
+        Ok(jobs.map(|jobs| Page {
+            command: Operation::Insert(jobs.into()),
+            next: None,
+        }))
     }
 
     fn delete_range(range: KeyRange) -> Operation {

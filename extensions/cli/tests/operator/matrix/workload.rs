@@ -27,13 +27,20 @@ pub(super) struct Workload {
 impl Workload {
     /// Leaves a part of the state in a snapshot on every member, and another part only in the log.
     pub(super) async fn begin<S: State>(cluster: &Cluster<S>) -> Self {
-        let mut workload = Self { session: None, numbers: vec![1] };
+        let mut workload = Self {
+            session: None,
+            numbers: vec![1],
+        };
         if cluster.place == Place::Partition {
             execute(cluster, || Operation::Job(Command::Add(1))).await;
         } else {
-            let opened =
-                eventually("a session", async || cluster.node(1).open_session(3_600_000).await).await;
-            let (_, SessionAnswer::Opened(session)) = opened else { panic!("{opened:?}") };
+            let opened = eventually("a session", async || {
+                cluster.node(1).open_session(3_600_000).await
+            })
+            .await;
+            let (_, SessionAnswer::Opened(session)) = opened else {
+                panic!("{opened:?}")
+            };
             workload.session = Some(session);
             workload.repeat_first_command(cluster).await;
         }
@@ -45,7 +52,10 @@ impl Workload {
             cluster.take_snapshot(id).await;
         }
         workload.add(cluster).await;
-        execute(cluster, || Operation::Job(Command::Schedule(TIMER_MS, TIMED))).await;
+        execute(cluster, || {
+            Operation::Job(Command::Schedule(TIMER_MS, TIMED))
+        })
+        .await;
         workload
     }
 
@@ -59,17 +69,24 @@ impl Workload {
     /// Checks that all running members have the same state, with each acknowledged command once, and that the cluster serves.
     pub(super) async fn check<S: State>(&mut self, cluster: &Cluster<S>) {
         let first = cluster.ids()[0];
-        eventually("the timer", async || read(cluster, first).await.numbers.contains(&TIMED)).await;
+        eventually("the timer", async || {
+            read(cluster, first).await.numbers.contains(&TIMED)
+        })
+        .await;
         self.repeat_first_command(cluster).await;
         use_version_1(cluster).await;
         self.add(cluster).await;
         let jobs = read(cluster, first).await;
-        let (timed, added): (Vec<u64>, Vec<u64>) = jobs.numbers.iter().partition(|number| **number == TIMED);
+        let (timed, added): (Vec<u64>, Vec<u64>) =
+            jobs.numbers.iter().partition(|number| **number == TIMED);
         assert_eq!((timed, added), (vec![TIMED], self.numbers.clone()));
         assert_eq!(jobs.outbox.pending(9), [(1, 7), (2, TIMED)]);
         let agree = async || {
             let jobs = read(cluster, first).await;
-            let listed = jobs.members.last().map(|(_, members)| members.iter().map(|it| it.id.0).collect());
+            let listed = jobs
+                .members
+                .last()
+                .map(|(_, members)| members.iter().map(|it| it.id.0).collect());
             if cluster.place != Place::Partition && listed != Some(cluster.ids()) {
                 return Err(format!("the state lists the members {listed:?}"));
             }
@@ -88,7 +105,11 @@ impl Workload {
                 let (code, output) = crate::quorate(&cluster.endpoint(first), "compare").await;
                 assert_ne!(code, 3, "{output}");
                 // The map is a group too.
-                if code == 0 && output.matches("are equal").count() == 2 { Ok(()) } else { Err(output) }
+                if code == 0 && output.matches("are equal").count() == 2 {
+                    Ok(())
+                } else {
+                    Err(output)
+                }
             };
             RERUN.until("a complete comparison", compare).await;
         }
@@ -97,12 +118,22 @@ impl Workload {
     /// Sends the first command of the session again. It must get its first response.
     async fn repeat_first_command<S: State>(&self, cluster: &Cluster<S>) {
         let Some(session) = self.session else { return };
-        let (node, op) =
-            (cluster.node(cluster.ids()[0]), SessionOp::Command { session, sequence: 0, acknowledged: 0 });
+        let (node, op) = (
+            cluster.node(cluster.ids()[0]),
+            SessionOp::Command {
+                session,
+                sequence: 0,
+                acknowledged: 0,
+            },
+        );
         let command = Operation::Job(Command::Add(1)).into_bytes().unwrap();
-        let (_, answer) =
-            eventually("a response", async || node.propose_in_session(op, command.clone()).await).await;
-        let SessionAnswer::Answered(response) = answer else { panic!("{answer:?}") };
+        let (_, answer) = eventually("a response", async || {
+            node.propose_in_session(op, command.clone()).await
+        })
+        .await;
+        let SessionAnswer::Answered(response) = answer else {
+            panic!("{answer:?}")
+        };
         assert_eq!(Response::decode(response).unwrap().0, 1);
     }
 }
@@ -119,9 +150,10 @@ pub(super) async fn execute<S: State>(cluster: &Cluster<S>, operation: impl Fn()
     let attempt = async || {
         read(cluster, id).await;
         let outcome = match &cluster.members[&id].partitions {
-            Some(partitions) => {
-                partitions.propose(operation()).await.map_err(|it| (it.may_have_happened(), it.to_string()))
-            }
+            Some(partitions) => partitions
+                .propose(operation())
+                .await
+                .map_err(|it| (it.may_have_happened(), it.to_string())),
             None => cluster
                 .node(id)
                 .propose(operation())
@@ -139,7 +171,10 @@ pub(super) async fn read<S: State>(cluster: &Cluster<S>, id: u64) -> Jobs {
     match &cluster.members[&id].partitions {
         Some(partitions) => eventually("a read", async || partitions.query(()).await).await,
         None => {
-            eventually("a read", async || cluster.node(id).query(ReadLevel::Linearizable, ()).await).await
+            eventually("a read", async || {
+                cluster.node(id).query(ReadLevel::Linearizable, ()).await
+            })
+            .await
         }
     }
 }

@@ -28,7 +28,10 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn new(faults: &Faults) -> Self {
-        Self { commands: 0, faults: faults.clone() }
+        Self {
+            commands: 0,
+            faults: faults.clone(),
+        }
     }
 }
 
@@ -37,7 +40,9 @@ impl StateMachine for Machine {
     type Response = ();
 
     fn apply(&mut self, _: ApplyContext, _: Vec<u8>) {
-        eventually_blocking("the end of the block", || !self.faults.is_apply_blocked.load(Relaxed));
+        eventually_blocking("the end of the block", || {
+            !self.faults.is_apply_blocked.load(Relaxed)
+        });
         self.commands += 1;
     }
 

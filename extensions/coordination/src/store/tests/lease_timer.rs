@@ -27,13 +27,22 @@ impl Leader {
     fn with_lease(ttl_seconds: u64) -> Self {
         let mut leader = Self::default();
         leader.log.apply(Command::MEASURE).unwrap();
-        leader.log.apply(Command::Grant { lease: Some(LEASE), ttl_seconds }).unwrap();
+        leader
+            .log
+            .apply(Command::Grant {
+                lease: Some(LEASE),
+                ttl_seconds,
+            })
+            .unwrap();
         leader
     }
 
     fn step(&mut self) {
         self.now_ms += POLL_MS;
-        let (now, applied_at) = (Duration::from_millis(self.now_ms), self.now_ms + self.latency_ms);
+        let (now, applied_at) = (
+            Duration::from_millis(self.now_ms),
+            self.now_ms + self.latency_ms,
+        );
         for (task, in_flight) in self.in_flight.iter_mut().enumerate() {
             if let Some((_, command)) = in_flight.take_if(|(at, _)| *at <= self.now_ms) {
                 self.log.apply(command).unwrap();
@@ -66,9 +75,15 @@ impl Leader {
 #[test]
 fn lease_with_slow_commands_ends_within_a_second_of_ttl() {
     for (ttl_seconds, latency_ms) in [(2, 0), (5, 400), (60, 0), (60, 600), (3600, 400)] {
-        let mut leader = Leader { latency_ms, ..Leader::with_lease(ttl_seconds) };
+        let mut leader = Leader {
+            latency_ms,
+            ..Leader::with_lease(ttl_seconds)
+        };
         let late_ms = leader.run_until_expiry().checked_sub(ttl_seconds * 1000);
-        assert!(late_ms.is_some_and(|late_ms| late_ms <= 1000), "TTL {ttl_seconds}: {late_ms:?}");
+        assert!(
+            late_ms.is_some_and(|late_ms| late_ms <= 1000),
+            "TTL {ttl_seconds}: {late_ms:?}"
+        );
     }
 }
 
@@ -83,7 +98,10 @@ fn lease_counts_election_but_not_long_outage() {
         leader.run_until(from_ms);
         leader.now_ms += stall_ms;
         let ended_ms = leader.run_until_expiry();
-        assert!(expected.contains(&ended_ms), "a stall of {stall_ms} ms from {from_ms}: {ended_ms}");
+        assert!(
+            expected.contains(&ended_ms),
+            "a stall of {stall_ms} ms from {from_ms}: {ended_ms}"
+        );
     }
 }
 
@@ -102,7 +120,13 @@ fn lease_after_restart_of_timer_keeps_its_age() {
 fn lease_after_snapshot_install_is_not_taken_for_earlier_renewal() {
     let mut leader = Leader::with_lease(10);
     leader.run_until(9_000);
-    let (mut ahead, mut bytes) = (Log { store: leader.log.store.clone(), ..Log::default() }, Vec::new());
+    let (mut ahead, mut bytes) = (
+        Log {
+            store: leader.log.store.clone(),
+            ..Log::default()
+        },
+        Vec::new(),
+    );
     ahead.apply(Command::Renew(vec![LEASE])).unwrap();
     ahead.store.snapshot().write_to(&mut bytes).unwrap();
     leader.log.store.restore(&mut &bytes[..]).unwrap();
@@ -116,11 +140,18 @@ fn lease_with_random_renewals_and_delays_never_ends_early() {
         let (mut rng, mut leader) = (Random::new(seed), Leader::with_lease(2));
         let mut promised = BTreeMap::from([(LEASE, 2_000)]);
         for _ in 0..1_000 {
-            leader.latency_ms = if rng.one_in(10) { rng.below(4_000) } else { rng.below(300) };
+            leader.latency_ms = if rng.one_in(10) {
+                rng.below(4_000)
+            } else {
+                rng.below(300)
+            };
             leader.step();
             let lease = LeaseId(rng.between(5, 7).cast_signed());
             let command = match rng.below(40) {
-                0 | 1 => Command::Grant { lease: Some(lease), ttl_seconds: rng.between(2, 8) },
+                0 | 1 => Command::Grant {
+                    lease: Some(lease),
+                    ttl_seconds: rng.between(2, 8),
+                },
                 2..=5 => Command::Renew(vec![lease]),
                 6 => Command::Revoke(lease),
                 _ => Command::Tick,
@@ -137,7 +168,10 @@ fn lease_with_random_renewals_and_delays_never_ends_early() {
             }
             for (lease, until_ms) in &promised {
                 let exists = leader.log.store.lease(*lease).is_some();
-                assert!(exists || leader.now_ms >= *until_ms, "seed {seed}: lease {lease} ended early");
+                assert!(
+                    exists || leader.now_ms >= *until_ms,
+                    "seed {seed}: lease {lease} ended early"
+                );
             }
         }
     }

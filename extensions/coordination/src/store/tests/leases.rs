@@ -3,7 +3,10 @@
 use super::*;
 
 fn grant(log: &mut Log, ttl_seconds: u64) -> LeaseId {
-    match log.apply(Command::Grant { lease: None, ttl_seconds }) {
+    match log.apply(Command::Grant {
+        lease: None,
+        ttl_seconds,
+    }) {
         Ok(Done::Granted { lease, .. }) => lease,
         other => panic!("{other:?}"),
     }
@@ -18,7 +21,11 @@ fn renew(log: &mut Log, lease: LeaseId) -> u64 {
 
 /// Applies `Command::Elapsed`, and returns the lease clock if any lease is left.
 fn elapse(log: &mut Log, since_ms: u64, waited_ms: u64) -> Option<u64> {
-    log.apply(Command::Elapsed { since_ms, waited_ms }).unwrap();
+    log.apply(Command::Elapsed {
+        since_ms,
+        waited_ms,
+    })
+    .unwrap();
     log.store.lease_clock().map(|clock| clock.now_ms)
 }
 
@@ -27,16 +34,35 @@ fn lease_after_ttl_deletes_its_keys_in_one_revision() {
     let mut log = Log::default();
     let lease = grant(&mut log, 10);
     let put = |key| Put::new(key, "1").lease(lease);
-    log.transact(Transaction::new().then(put("a")).then(put("b")).then(put("c")));
+    log.transact(
+        Transaction::new()
+            .then(put("a"))
+            .then(put("b"))
+            .then(put("c")),
+    );
     log.put("b", "without a lease");
     assert_eq!(log.store.lease(lease).unwrap().left_seconds, 10);
     log.wait(11_000); // the TTL plus 10 % clock drift
     assert_eq!(log.store.lease(lease).unwrap().keys, ["a", "c"]);
     log.wait(1_500);
     assert_eq!((log.store.lease(lease), renew(&mut log, lease)), (None, 0));
-    let (revision, events) = log.store.contents().changes_from(Revision(4)).next().unwrap();
-    let deleted: Vec<_> = events.iter().map(|event| (event.now.key.clone(), event.is_delete)).collect();
-    assert_eq!((revision, deleted), (Revision(4), vec![(Bytes::from("a"), true), (Bytes::from("c"), true)]));
+    let (revision, events) = log
+        .store
+        .contents()
+        .changes_from(Revision(4))
+        .next()
+        .unwrap();
+    let deleted: Vec<_> = events
+        .iter()
+        .map(|event| (event.now.key.clone(), event.is_delete))
+        .collect();
+    assert_eq!(
+        (revision, deleted),
+        (
+            Revision(4),
+            vec![(Bytes::from("a"), true), (Bytes::from("c"), true)]
+        )
+    );
     assert!(log.store.contents().get(b"b").is_some());
 }
 
@@ -56,7 +82,11 @@ fn lease_without_leader_does_not_expire() {
     let lease = grant(&mut log, 10);
     log.wait(5_000);
     log.time.0 += 3_600_000;
-    assert_eq!(renew(&mut log, lease), 10, "no client could renew the lease without a leader");
+    assert_eq!(
+        renew(&mut log, lease),
+        10,
+        "no client could renew the lease without a leader"
+    );
 }
 
 #[test]
@@ -79,7 +109,10 @@ fn elapsed_overlapping_waits_count_once_and_at_most_one_second() {
         [500, 600, 600].map(Some),
         "overlapping waits of 3 members"
     );
-    assert_eq!([elapse(600, u64::MAX), elapse(u64::MAX, 1_000)], [1_600, 2_600].map(Some));
+    assert_eq!(
+        [elapse(600, u64::MAX), elapse(u64::MAX, 1_000)],
+        [1_600, 2_600].map(Some)
+    );
 }
 
 #[test]
@@ -93,37 +126,78 @@ fn lease_expires_after_ttl_plus_ten_percent_plus_one_step() {
         assert_eq!(now_ms - began_ms, first_step_ms, "{ttl_seconds}");
         let end_ms = now_ms + ttl_seconds * 1_100;
         while now_ms < end_ms - 1 {
-            now_ms = elapse(&mut log, now_ms, end_ms - 1 - now_ms).expect("the lease expired early");
+            now_ms =
+                elapse(&mut log, now_ms, end_ms - 1 - now_ms).expect("the lease expired early");
         }
-        assert_eq!(log.store.lease_clock().unwrap().tick.as_millis(), 100, "the lease is about to expire");
-        assert_eq!((elapse(&mut log, now_ms, 1), log.store.lease(lease)), (None, None));
+        assert_eq!(
+            log.store.lease_clock().unwrap().tick.as_millis(),
+            100,
+            "the lease is about to expire"
+        );
+        assert_eq!(
+            (elapse(&mut log, now_ms, 1), log.store.lease(lease)),
+            (None, None)
+        );
     }
 }
 
 #[test]
 fn grant_with_invalid_id_or_ttl_is_rejected() {
     let mut log = Log::default();
-    let grant =
-        |log: &mut Log, id, ttl_seconds| log.apply(Command::Grant { lease: Some(LeaseId(id)), ttl_seconds });
-    assert!(matches!(grant(&mut log, 7, 0), Ok(Done::Granted { ttl_seconds: TTL_SECONDS_MIN, .. })));
-    assert_eq!(grant(&mut log, 7, 60), Err(Refusal::LeaseExists(LeaseId(7))));
+    let grant = |log: &mut Log, id, ttl_seconds| {
+        log.apply(Command::Grant {
+            lease: Some(LeaseId(id)),
+            ttl_seconds,
+        })
+    };
+    assert!(matches!(
+        grant(&mut log, 7, 0),
+        Ok(Done::Granted {
+            ttl_seconds: TTL_SECONDS_MIN,
+            ..
+        })
+    ));
+    assert_eq!(
+        grant(&mut log, 7, 60),
+        Err(Refusal::LeaseExists(LeaseId(7)))
+    );
     assert_eq!(grant(&mut log, -1, 60), Err(Refusal::NoLease(LeaseId(-1))));
-    assert_eq!(grant(&mut log, 8, u64::MAX), Err(Refusal::LeaseTooLong { max_seconds: TTL_SECONDS_MAX }));
-    assert_eq!(log.apply(Command::Revoke(LeaseId(8))), Err(Refusal::NoLease(LeaseId(8))));
+    assert_eq!(
+        grant(&mut log, 8, u64::MAX),
+        Err(Refusal::LeaseTooLong {
+            max_seconds: TTL_SECONDS_MAX
+        })
+    );
+    assert_eq!(
+        log.apply(Command::Revoke(LeaseId(8))),
+        Err(Refusal::NoLease(LeaseId(8)))
+    );
     assert!(log.apply(Command::Revoke(LeaseId(7))).is_ok());
 }
 
 #[test]
 fn many_leases_due_at_once_expire_in_batches() {
     let mut log = Log::default();
-    let leases: Vec<_> = (0..3 * EXPIRATIONS_MAX).map(|_| grant(&mut log, 2)).collect();
+    let leases: Vec<_> = (0..3 * EXPIRATIONS_MAX)
+        .map(|_| grant(&mut log, 2))
+        .collect();
     for lease in &leases {
         log.transact(Transaction::new().then(Put::new(lease.to_string(), "1").lease(*lease)));
     }
     log.wait(3_500);
-    let living = leases.iter().filter(|lease| log.store.lease(**lease).is_some()).count();
+    let living = leases
+        .iter()
+        .filter(|lease| log.store.lease(**lease).is_some())
+        .count();
     assert!(living > 0 && living < leases.len(), "{living}");
-    assert_eq!(log.store.contents().range(&RangeQuery::new(KeyRange::all())).unwrap().count, living as u64);
+    assert_eq!(
+        log.store
+            .contents()
+            .range(&RangeQuery::new(KeyRange::all()))
+            .unwrap()
+            .count,
+        living as u64
+    );
     log.wait(1_500);
     assert_eq!(log.store.leases().count(), 0);
 }
@@ -142,7 +216,11 @@ fn lease_restored_from_snapshot_keeps_keys_and_expiry() {
 
 /// Grants 250 leases of 2 s and a lease of 60 s, and applies `step` until the first lease ends.
 fn expire_many(log: &mut Log, step: impl Fn(&mut Log)) {
-    let leases = [2; 250].into_iter().chain([60]).map(|ttl_seconds| grant(log, ttl_seconds)).count();
+    let leases = [2; 250]
+        .into_iter()
+        .chain([60])
+        .map(|ttl_seconds| grant(log, ttl_seconds))
+        .count();
     while log.store.leases().count() == leases {
         assert_eq!(log.store.next_timer(), None, "no lease has expired");
         step(log);
@@ -163,7 +241,10 @@ fn timer_ends_expired_leases_without_advancing_lease_clock() {
         let (_, command) = log.store.next_timer().expect("expired leases are left");
         log.time.0 += 3_600_000;
         log.apply(command).unwrap();
-        assert_eq!((log.store.leases().count(), log.store.leases.clock_ms), (left, clock_ms));
+        assert_eq!(
+            (log.store.leases().count(), log.store.leases.clock_ms),
+            (left, clock_ms)
+        );
     }
     assert_eq!(log.store.next_timer(), None);
 }
@@ -172,7 +253,10 @@ fn timer_ends_expired_leases_without_advancing_lease_clock() {
 fn timer_is_absent_while_lease_clock_follows_log_time() {
     let mut log = Log::default();
     expire_many(&mut log, |log| log.wait(500));
-    assert_eq!((log.store.leases().count(), log.store.next_timer()), (151, None));
+    assert_eq!(
+        (log.store.leases().count(), log.store.next_timer()),
+        (151, None)
+    );
 }
 
 #[tokio::test]

@@ -45,8 +45,12 @@ fn query() -> impl Strategy<Value = RangeQuery> {
 }
 
 fn transaction() -> impl Strategy<Value = Transaction> {
-    let relation =
-        prop::sample::select(vec![Relation::Equal, Relation::NotEqual, Relation::Greater, Relation::Less]);
+    let relation = prop::sample::select(vec![
+        Relation::Equal,
+        Relation::NotEqual,
+        Relation::Greater,
+        Relation::Less,
+    ]);
     let property = prop_oneof![
         (0..3_i64).prop_map(Property::Version),
         (0..9_i64).prop_map(Property::CreateRevision),
@@ -60,18 +64,32 @@ fn transaction() -> impl Strategy<Value = Transaction> {
         put.returns_previous = returns;
         if keeps { put.keep_value() } else { put }
     });
-    let delete =
-        (range(), any::<bool>()).prop_map(|(range, returns_previous)| Delete { range, returns_previous });
+    let delete = (range(), any::<bool>()).prop_map(|(range, returns_previous)| Delete {
+        range,
+        returns_previous,
+    });
     let operation = prop_oneof![
         4 => put.prop_map(Operation::from),
         2 => delete.prop_map(Operation::from),
         2 => query().prop_map(Operation::from),
     ];
-    let flat = (vec(condition, 0..3), vec(operation.clone(), 0..4), vec(operation, 0..3));
-    let flat = flat.prop_map(|(conditions, success, failure)| Transaction { conditions, success, failure });
+    let flat = (
+        vec(condition, 0..3),
+        vec(operation.clone(), 0..4),
+        vec(operation, 0..3),
+    );
+    let flat = flat.prop_map(|(conditions, success, failure)| Transaction {
+        conditions,
+        success,
+        failure,
+    });
     flat.prop_recursive(2, 6, 2, |inner| {
         (inner.clone(), inner, any::<bool>()).prop_map(|(outer, inner, succeeds)| {
-            if succeeds { outer.then_transaction(inner) } else { outer.otherwise_transaction(inner) }
+            if succeeds {
+                outer.then_transaction(inner)
+            } else {
+                outer.otherwise_transaction(inner)
+            }
         })
     })
 }
@@ -94,7 +112,9 @@ fn check_history(store: &Store, model: &Model, queries: &[RangeQuery]) {
             expected.map(|response| response.count)
         );
     }
-    let events = contents.changes_from(Revision::ZERO).flat_map(|(_, events)| events.iter().cloned());
+    let events = contents
+        .changes_from(Revision::ZERO)
+        .flat_map(|(_, events)| events.iter().cloned());
     assert_eq!(
         events.collect::<Vec<_>>(),
         model.changes(&KeyRange::all(), model.compacted, model.revision())

@@ -22,7 +22,11 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     // The bits that belong to no symbol yet: their number, and their value minus the first code of that length.
     let (mut length, mut offset) = (0, 0);
-    for bit in bytes.iter().flat_map(|byte| (0..8).rev().map(move |shift| usize::from(byte >> shift & 1))) {
+    for bit in bytes.iter().flat_map(|byte| {
+        (0..8)
+            .rev()
+            .map(move |shift| usize::from(byte >> shift & 1))
+    }) {
         let symbols = SYMBOLS.get(length)?;
         offset = offset * 2 + bit;
         (length, offset) = match symbols.get(offset) {

@@ -9,10 +9,15 @@ use super::*;
 
 /// Returns the output of the filter if at most `chunk` bytes are read at a time.
 fn filtered(mut input: &[u8], chunk: usize) -> Vec<u8> {
-    let (mut filter, mut output, mut buffer) = (AuthorityFilter::default(), Vec::new(), vec![0; chunk]);
+    let (mut filter, mut output, mut buffer) =
+        (AuthorityFilter::default(), Vec::new(), vec![0; chunk]);
     loop {
         let mut into = ReadBuf::new(&mut buffer);
-        let read = filter.poll_read(Pin::new(&mut input), &mut Context::from_waker(Waker::noop()), &mut into);
+        let read = filter.poll_read(
+            Pin::new(&mut input),
+            &mut Context::from_waker(Waker::noop()),
+            &mut into,
+        );
         assert!(matches!(read, Poll::Ready(Ok(()))));
         if into.filled().is_empty() {
             return output;
@@ -22,7 +27,12 @@ fn filtered(mut input: &[u8], chunk: usize) -> Vec<u8> {
 }
 
 fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
-    [&payload.len().to_be_bytes()[size_of::<usize>() - 3..], &[kind, flags, 0, 0, 0, 1], payload].concat()
+    [
+        &payload.len().to_be_bytes()[size_of::<usize>() - 3..],
+        &[kind, flags, 0, 0, 0, 1],
+        payload,
+    ]
+    .concat()
 }
 
 fn huffman(text: &[u8]) -> Vec<u8> {
@@ -31,17 +41,27 @@ fn huffman(text: &[u8]) -> Vec<u8> {
         let mut first_code = 0;
         for (length, symbols) in huffman::SYMBOLS.iter().enumerate() {
             if let Some(offset) = symbols.iter().position(|known| known == symbol) {
-                bits.extend((0..=length).rev().map(|shift| (first_code + offset) >> shift & 1 == 1));
+                bits.extend(
+                    (0..=length)
+                        .rev()
+                        .map(|shift| (first_code + offset) >> shift & 1 == 1),
+                );
             }
             first_code = (first_code + symbols.len()) * 2;
         }
     }
     bits.resize(bits.len().next_multiple_of(8), true);
-    bits.chunks(8).map(|bits| bits.iter().fold(0, |byte, bit| byte << 1 | u8::from(*bit))).collect()
+    bits.chunks(8)
+        .map(|bits| bits.iter().fold(0, |byte, bit| byte << 1 | u8::from(*bit)))
+        .collect()
 }
 
 fn string(text: &str, is_huffman: bool) -> Vec<u8> {
-    let bytes = if is_huffman { huffman(text.as_bytes()) } else { text.into() };
+    let bytes = if is_huffman {
+        huffman(text.as_bytes())
+    } else {
+        text.into()
+    };
     let (mut encoded, mut left) = (vec![u8::from(is_huffman) << 7], bytes.len());
     encoded[0] |= u8::try_from(left.min(127)).unwrap();
     if left >= 127 {
@@ -57,10 +77,28 @@ fn string(text: &str, is_huffman: bool) -> Vec<u8> {
 
 /// Returns a connection with 3 requests, whose bodies resemble requests. `name` precedes the encoded authority `value`.
 fn connection(name: &[u8], value: &[u8], flags: u8) -> Vec<u8> {
-    let (is_padded, has_priority) = (usize::from(flags & PADDED != 0), usize::from(flags & PRIORITY != 0));
-    let before = [&b"\x02"[..is_padded], &[0x41; 5][..5 * has_priority], b"\x3f\xe1\x1f\x83\x86\x44\x02/a"];
-    let fields = [&before.concat(), name, value, b"\xbe", &[0; 2][..2 * is_padded]].concat();
-    let request = [frame(HEADERS, flags, &fields), frame(0, 0, &frame(HEADERS, 0, b"\x41\x01#"))].concat();
+    let (is_padded, has_priority) = (
+        usize::from(flags & PADDED != 0),
+        usize::from(flags & PRIORITY != 0),
+    );
+    let before = [
+        &b"\x02"[..is_padded],
+        &[0x41; 5][..5 * has_priority],
+        b"\x3f\xe1\x1f\x83\x86\x44\x02/a",
+    ];
+    let fields = [
+        &before.concat(),
+        name,
+        value,
+        b"\xbe",
+        &[0; 2][..2 * is_padded],
+    ]
+    .concat();
+    let request = [
+        frame(HEADERS, flags, &fields),
+        frame(0, 0, &frame(HEADERS, 0, b"\x41\x01#")),
+    ]
+    .concat();
     let indexed = frame(HEADERS, 0, b"\x83\x86\xbe\xbf");
     [PREFACE, &frame(4, 0, b""), &request, &indexed, &request].concat()
 }
@@ -68,8 +106,14 @@ fn connection(name: &[u8], value: &[u8], flags: u8) -> Vec<u8> {
 #[test]
 fn huffman_examples_of_rfc_are_decoded() {
     for (code, text) in [
-        (&b"\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff"[..], "www.example.com"),
-        (b"\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3", "https://www.example.com"),
+        (
+            &b"\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff"[..],
+            "www.example.com",
+        ),
+        (
+            b"\x9d\x29\xad\x17\x18\x63\xc7\x8f\x0b\x97\xc8\xe9\xae\x82\xae\x43\xd3",
+            "https://www.example.com",
+        ),
         (b"\xff\xaf", "#"),
         (b"\xff\xdf", "["),
     ] {
@@ -80,7 +124,11 @@ fn huffman_examples_of_rfc_are_decoded() {
 
 #[test]
 fn valid_first_authority_turns_filter_off() {
-    let input = [connection(b"\x41", b"\x01a", 0), frame(HEADERS, 0, b"\x41\x02##")].concat();
+    let input = [
+        connection(b"\x41", b"\x01a", 0),
+        frame(HEADERS, 0, b"\x41\x02##"),
+    ]
+    .concat();
     assert_eq!(filtered(&input, 100), input);
 }
 

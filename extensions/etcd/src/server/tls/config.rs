@@ -47,12 +47,20 @@ impl TlsConfig {
 
     /// Returns true if TLS 1.2 is allowed, and has a cipher suite. Only suites with ECDHE and AES-GCM or ChaCha20-Poly1305 are available.
     pub fn offers_tls12(&self) -> bool {
-        self.allows_tls12 && self.provider().cipher_suites.iter().any(|suite| suite.version() == &TLS12)
+        self.allows_tls12
+            && self
+                .provider()
+                .cipher_suites
+                .iter()
+                .any(|suite| suite.version() == &TLS12)
     }
 
     pub(super) fn versions(&self) -> Vec<&'static SupportedProtocolVersion> {
         let versions = [(&TLS13, self.allows_tls13), (&TLS12, self.offers_tls12())];
-        versions.into_iter().filter_map(|(version, is_allowed)| is_allowed.then_some(version)).collect()
+        versions
+            .into_iter()
+            .filter_map(|(version, is_allowed)| is_allowed.then_some(version))
+            .collect()
     }
 
     pub(super) fn provider(&self) -> Arc<CryptoProvider> {
@@ -60,11 +68,15 @@ impl TlsConfig {
             let name = suite.suite().as_str().unwrap_or_default();
             // Go also knows the ChaCha20 suites without the name of the hash.
             let short_name = name.replace("POLY1305_SHA256", "POLY1305");
-            self.cipher_suites.iter().any(|listed| listed == name || *listed == short_name)
+            self.cipher_suites
+                .iter()
+                .any(|listed| listed == name || *listed == short_name)
         };
         let mut provider = default_provider();
         if !self.cipher_suites.is_empty() {
-            provider.cipher_suites.retain(|suite| suite.version() == &TLS13 || is_listed(suite));
+            provider
+                .cipher_suites
+                .retain(|suite| suite.version() == &TLS13 || is_listed(suite));
         }
         Arc::new(provider)
     }

@@ -34,7 +34,11 @@ pub struct PeerTlsConfig {
 impl PeerTlsConfig {
     /// Creates a configuration that uses the certificate and the authority of `port` in both directions.
     pub fn new(port: TlsConfig) -> Self {
-        Self { dialled_authority: port.authority.clone(), client_identity: None, port }
+        Self {
+            dialled_authority: port.authority.clone(),
+            client_identity: None,
+            port,
+        }
     }
 }
 
@@ -64,7 +68,11 @@ impl PeerTls {
     /// If a file cannot be read or has invalid content.
     pub fn new(config: PeerTlsConfig) -> Result<Self, TransportError> {
         let loaded = Mutex::new(Loaded::read(&config)?);
-        Ok(Self(Arc::new(Shared { config, loaded, refusals: RefusalLog::new("the peer port") })))
+        Ok(Self(Arc::new(Shared {
+            config,
+            loaded,
+            refusals: RefusalLog::new("the peer port"),
+        })))
     }
 
     /// Returns the transport's own TLS if it implements the configuration. Its refusals appear in the health of both members.
@@ -72,14 +80,23 @@ impl PeerTls {
     /// # Errors
     /// If a file cannot be read or has invalid content.
     pub fn built_in(&self) -> Result<Option<quorate::transport::Tls>, TransportError> {
-        let PeerTlsConfig { port, client_identity, dialled_authority } = &self.0.config;
+        let PeerTlsConfig {
+            port,
+            client_identity,
+            dialled_authority,
+        } = &self.0.config;
         let is_implemented = port.allowed_common_names.is_empty()
             && port.allowed_hosts.is_empty()
             && client_identity.is_none()
             && *dialled_authority == port.authority
             && !lock(&self.0.loaded).is_own_authority;
-        let Some(authority) = port.authority.as_ref().filter(|_| is_implemented) else { return Ok(None) };
-        Ok(Some(quorate::transport::Tls::from_files(&port.certificate, &port.key, authority)?.naming_hosts()))
+        let Some(authority) = port.authority.as_ref().filter(|_| is_implemented) else {
+            return Ok(None);
+        };
+        Ok(Some(
+            quorate::transport::Tls::from_files(&port.certificate, &port.key, authority)?
+                .naming_hosts(),
+        ))
     }
 
     /// Reads the files again. New connections use the new certificates.
@@ -107,13 +124,22 @@ impl PeerTls {
     ///
     /// # Errors
     /// If the handshake fails. The cause is logged.
-    pub async fn accept(&self, mut stream: ByteStream, is_optional: bool) -> io::Result<ByteStream> {
+    pub async fn accept(
+        &self,
+        mut stream: ByteStream,
+        is_optional: bool,
+    ) -> io::Result<ByteStream> {
         if is_optional && stream.peek().await? != Some(HANDSHAKE) {
             return Ok(stream);
         }
-        let (from, config) = (stream.remote_addr(), Arc::clone(&lock(&self.0.loaded).server));
+        let (from, config) = (
+            stream.remote_addr(),
+            Arc::clone(&lock(&self.0.loaded).server),
+        );
         let accepted = TlsAcceptor::from(config).accept(stream).await;
-        accepted.map(ByteStream::new).inspect_err(|error| verifier::record(&self.0.refusals, from, error))
+        accepted
+            .map(ByteStream::new)
+            .inspect_err(|error| verifier::record(&self.0.refusals, from, error))
     }
 
     /// Runs the handshake on a connection to the member at `host`.
@@ -125,7 +151,8 @@ impl PeerTls {
         let config = Arc::clone(&lock(&self.0.loaded).client);
         let connected = TlsConnector::from(config).connect(host, stream).await;
         connected.map(ByteStream::new).map_err(|error| {
-            let reason = verifier::explain(&error).map_or_else(|| error.to_string(), |(_, reason)| reason);
+            let reason =
+                verifier::explain(&error).map_or_else(|| error.to_string(), |(_, reason)| reason);
             io::Error::new(error.kind(), format!("the TLS handshake failed: {reason}"))
         })
     }
@@ -133,12 +160,17 @@ impl PeerTls {
 
 impl Loaded {
     fn read(config: &PeerTlsConfig) -> Result<Self, TransportError> {
-        let PeerTlsConfig { port, client_identity, dialled_authority } = config;
+        let PeerTlsConfig {
+            port,
+            client_identity,
+            dialled_authority,
+        } = config;
         let read = |file: Option<&Path>| file.map(credentials::tls::read).transpose();
         let mut audit = CertificateAudit::default();
         let certificate = read_certificate(&port.certificate, &port.key, &mut audit)?;
-        let client_certificate =
-            client_identity.as_ref().map(|(file, key)| read_certificate(file, key, &mut audit));
+        let client_certificate = client_identity
+            .as_ref()
+            .map(|(file, key)| read_certificate(file, key, &mut audit));
         let client_certificate = client_certificate.transpose()?;
         let content = read(port.authority.as_deref())?;
         let callers = Verifier::new(port, content.as_deref())?;
@@ -158,7 +190,14 @@ impl Loaded {
         let identity = client_certificate.as_ref().unwrap_or(&certificate);
         let mut client = caller(Arc::new(RootCertStore::empty()), Some(identity), PROTOCOL)?;
         let dialled = Verifier::new(port, read(dialled_authority.as_deref())?.as_deref())?;
-        Arc::make_mut(&mut client).dangerous().set_certificate_verifier(dialled);
-        Ok(Self { server: certificate.server(callers, PROTOCOL)?, client, audit, is_own_authority })
+        Arc::make_mut(&mut client)
+            .dangerous()
+            .set_certificate_verifier(dialled);
+        Ok(Self {
+            server: certificate.server(callers, PROTOCOL)?,
+            client,
+            audit,
+            is_own_authority,
+        })
     }
 }

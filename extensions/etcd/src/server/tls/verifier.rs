@@ -7,7 +7,9 @@ use std::sync::Arc;
 use credentials::tls::{CertificateAudit, Source, authorities, callers, common_name};
 use credentials::{RefusalLog, pem};
 use quorate::transport::TransportError;
-use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use tokio_rustls::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{
     WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
@@ -16,7 +18,8 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore,
+    SignatureScheme,
 };
 
 use super::TlsConfig;
@@ -44,9 +47,15 @@ struct Trust {
 
 impl Verifier {
     /// Creates a verifier for the allowed names of `config`, and the authorities in `content`. Without `content`, nothing is verified.
-    pub(super) fn new(config: &TlsConfig, content: Option<&[u8]>) -> Result<Arc<Self>, TransportError> {
+    pub(super) fn new(
+        config: &TlsConfig,
+        content: Option<&[u8]>,
+    ) -> Result<Arc<Self>, TransportError> {
         let trust = content.map(|content| {
-            let roots = authorities(content, "give the authority that signs the other side's certificates")?;
+            let roots = authorities(
+                content,
+                "give the authority that signs the other side's certificates",
+            )?;
             let certificates = pem::certificates(content, "the authority's certificate")?;
             Ok::<_, TransportError>(Trust {
                 certificates,
@@ -54,7 +63,10 @@ impl Verifier {
                 roots,
             })
         });
-        let (common_names, hosts) = (config.allowed_common_names.clone(), config.allowed_hosts.clone());
+        let (common_names, hosts) = (
+            config.allowed_common_names.clone(),
+            config.allowed_hosts.clone(),
+        );
         if trust.is_none() && !(common_names.is_empty() && hosts.is_empty()) {
             return Err(TransportError(
                 "names in certificates prove nothing without an authority; give the authority's certificate"
@@ -62,13 +74,20 @@ impl Verifier {
             ));
         }
         let algorithms = config.provider().signature_verification_algorithms;
-        Ok(Arc::new(Self { trust: trust.transpose()?, common_names, hosts, algorithms }))
+        Ok(Arc::new(Self {
+            trust: trust.transpose()?,
+            common_names,
+            hosts,
+            algorithms,
+        }))
     }
 
     /// Returns true if `certificate` is one of the authorities, and is valid now. rustls rejects an authority as an end entity. Accepting
     /// it grants nothing new, because the holder of its key can sign any certificate.
     pub(super) fn is_authority(&self, certificate: &CertificateDer<'_>) -> bool {
-        self.trust.as_ref().is_some_and(|trust| trust.certificates.iter().any(|known| known == certificate))
+        self.trust
+            .as_ref()
+            .is_some_and(|trust| trust.certificates.iter().any(|known| known == certificate))
             && {
                 let mut audit = CertificateAudit::default();
                 audit.add_authorities(certificate, &Source::from(&**certificate));
@@ -79,7 +98,8 @@ impl Verifier {
     fn check_names(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
         let is_for = |host: &String| {
-            ServerName::try_from(&**host).is_ok_and(|host| verify_server_name(&parsed, &host).is_ok())
+            ServerName::try_from(&**host)
+                .is_ok_and(|host| verify_server_name(&parsed, &host).is_ok())
         };
         let has_host = self.hosts.is_empty() || self.hosts.iter().any(is_for);
         let has_common_name = self.common_names.is_empty()
@@ -125,7 +145,9 @@ impl ClientCertVerifier for Verifier {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.trust.as_ref().map_or(&[], |trust| trust.clients.root_hint_subjects())
+        self.trust
+            .as_ref()
+            .map_or(&[], |trust| trust.clients.root_hint_subjects())
     }
 
     fn verify_client_cert(
@@ -136,9 +158,12 @@ impl ClientCertVerifier for Verifier {
     ) -> Result<ClientCertVerified, Error> {
         let trust = self.trust.as_ref().ok_or(CertificateError::UnknownIssuer)?;
         if !self.is_authority(certificate) {
-            trust.clients.verify_client_cert(certificate, intermediates, now)?;
+            trust
+                .clients
+                .verify_client_cert(certificate, intermediates, now)?;
         }
-        self.check_names(certificate).map(|()| ClientCertVerified::assertion())
+        self.check_names(certificate)
+            .map(|()| ClientCertVerified::assertion())
     }
 
     handshake_signatures!();
@@ -175,8 +200,13 @@ impl ServerCertVerifier for Verifier {
 
 /// Returns true if `error` says that a certificate has X.509 version 1. rustls has no variant for that, and passes on the error of webpki.
 pub(super) fn is_version_1(error: &Error) -> bool {
-    let Error::InvalidCertificate(CertificateError::Other(cause)) = error else { return false };
-    matches!(cause.0.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion))
+    let Error::InvalidCertificate(CertificateError::Other(cause)) = error else {
+        return false;
+    };
+    matches!(
+        cause.0.downcast_ref(),
+        Some(webpki::Error::UnsupportedCertVersion)
+    )
 }
 
 /// Returns the category and the description of a failed handshake, if the failure has a remedy that is specific to this server.
@@ -227,7 +257,14 @@ wfyRLDAKBggqhkjOPQQDAgNHADBEAiAhd5yrmRXPhWsUP4/5sQIQyAatVgTKlsOH
         let authority = ::tests::authority::Authority::default().pem();
         let verifier = Verifier::new(&TlsConfig::new("", ""), Some(&authority)).unwrap();
         let certificate = &pem::certificates(CERTIFICATE, "").unwrap()[0];
-        let error = verifier.verify_client_cert(certificate, &[], UnixTime::now()).unwrap_err();
-        assert!(explain(&io::Error::other(error)).unwrap().1.contains("-extfile"));
+        let error = verifier
+            .verify_client_cert(certificate, &[], UnixTime::now())
+            .unwrap_err();
+        assert!(
+            explain(&io::Error::other(error))
+                .unwrap()
+                .1
+                .contains("-extfile")
+        );
     }
 }

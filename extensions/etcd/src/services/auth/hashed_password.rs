@@ -18,8 +18,8 @@ use crate::accounts::Hidden;
 use crate::member::Member;
 use crate::wire::auth_server::Auth;
 use crate::wire::{
-    AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest, AuthUserChangePasswordResponse,
-    UserAddOptions,
+    AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest,
+    AuthUserChangePasswordResponse, UserAddOptions,
 };
 
 /// A non-empty bcrypt hash in base64, as the client sent it.
@@ -29,10 +29,17 @@ pub(super) struct HashedPassword(String);
 impl HashedPassword {
     /// Returns the decoded hash. Rejects anything but a bcrypt hash, because the user could never log in with it.
     pub(super) fn decode(self) -> Result<Hidden<String>, Status> {
-        let hash = STANDARD.decode(self.0).ok().and_then(|hash| String::from_utf8(hash).ok());
-        hash.filter(|hash| hash.parse::<HashParts>().is_ok()).map(Hidden).ok_or_else(|| {
-            Status::invalid_argument("etcdserver: hashedPassword is invalid; give a bcrypt hash in base64")
-        })
+        let hash = STANDARD
+            .decode(self.0)
+            .ok()
+            .and_then(|hash| String::from_utf8(hash).ok());
+        hash.filter(|hash| hash.parse::<HashParts>().is_ok())
+            .map(Hidden)
+            .ok_or_else(|| {
+                Status::invalid_argument(
+                    "etcdserver: hashedPassword is invalid; give a bcrypt hash in base64",
+                )
+            })
     }
 }
 
@@ -67,9 +74,23 @@ impl UnaryService<UserAdd> for Member {
     type Future = BoxFuture<'static, Result<Response<Self::Response>, Status>>;
 
     fn call(&mut self, request: Request<UserAdd>) -> Self::Future {
-        let (member, UserAdd { name, password, options, hashed_password }) =
-            (self.clone(), request.into_inner());
-        let request = with_hash(AuthUserAddRequest { name, password, options }, hashed_password);
+        let (
+            member,
+            UserAdd {
+                name,
+                password,
+                options,
+                hashed_password,
+            },
+        ) = (self.clone(), request.into_inner());
+        let request = with_hash(
+            AuthUserAddRequest {
+                name,
+                password,
+                options,
+            },
+            hashed_password,
+        );
         async move { member.user_add(request).await }.boxed()
     }
 }
@@ -79,9 +100,18 @@ impl UnaryService<UserChangePassword> for Member {
     type Future = BoxFuture<'static, Result<Response<Self::Response>, Status>>;
 
     fn call(&mut self, request: Request<UserChangePassword>) -> Self::Future {
-        let (member, UserChangePassword { name, password, hashed_password }) =
-            (self.clone(), request.into_inner());
-        let request = with_hash(AuthUserChangePasswordRequest { name, password }, hashed_password);
+        let (
+            member,
+            UserChangePassword {
+                name,
+                password,
+                hashed_password,
+            },
+        ) = (self.clone(), request.into_inner());
+        let request = with_hash(
+            AuthUserChangePasswordRequest { name, password },
+            hashed_password,
+        );
         async move { member.user_change_password(request).await }.boxed()
     }
 }
@@ -89,7 +119,9 @@ impl UnaryService<UserChangePassword> for Member {
 fn with_hash<M>(message: M, hashed_password: String) -> Request<M> {
     let mut request = Request::new(message);
     if !hashed_password.is_empty() {
-        request.extensions_mut().insert(HashedPassword(hashed_password));
+        request
+            .extensions_mut()
+            .insert(HashedPassword(hashed_password));
     }
     request
 }
@@ -101,5 +133,8 @@ where
     Member: UnaryService<M, Response: Message + 'static>,
 {
     let bytes_max = member.config().message_bytes_max();
-    Grpc::new(ProstCodec::default()).max_decoding_message_size(bytes_max).unary(member, call).await
+    Grpc::new(ProstCodec::default())
+        .max_decoding_message_size(bytes_max)
+        .unary(member, call)
+        .await
 }

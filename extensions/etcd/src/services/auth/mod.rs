@@ -17,16 +17,17 @@ use crate::state::{Command, State};
 use crate::wire::auth_server::Auth;
 use crate::wire::permission::Type;
 use crate::wire::{
-    AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse, AuthRoleAddRequest,
-    AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse, AuthRoleGetRequest,
-    AuthRoleGetResponse, AuthRoleGrantPermissionRequest, AuthRoleGrantPermissionResponse,
-    AuthRoleListRequest, AuthRoleListResponse, AuthRoleRevokePermissionRequest,
-    AuthRoleRevokePermissionResponse, AuthStatusRequest, AuthStatusResponse, AuthUserAddRequest,
-    AuthUserAddResponse, AuthUserChangePasswordRequest, AuthUserChangePasswordResponse,
-    AuthUserDeleteRequest, AuthUserDeleteResponse, AuthUserGetRequest, AuthUserGetResponse,
-    AuthUserGrantRoleRequest, AuthUserGrantRoleResponse, AuthUserListRequest, AuthUserListResponse,
-    AuthUserRevokeRoleRequest, AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse,
-    Permission, ResponseHeader,
+    AuthDisableRequest, AuthDisableResponse, AuthEnableRequest, AuthEnableResponse,
+    AuthRoleAddRequest, AuthRoleAddResponse, AuthRoleDeleteRequest, AuthRoleDeleteResponse,
+    AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleGrantPermissionRequest,
+    AuthRoleGrantPermissionResponse, AuthRoleListRequest, AuthRoleListResponse,
+    AuthRoleRevokePermissionRequest, AuthRoleRevokePermissionResponse, AuthStatusRequest,
+    AuthStatusResponse, AuthUserAddRequest, AuthUserAddResponse, AuthUserChangePasswordRequest,
+    AuthUserChangePasswordResponse, AuthUserDeleteRequest, AuthUserDeleteResponse,
+    AuthUserGetRequest, AuthUserGetResponse, AuthUserGrantRoleRequest, AuthUserGrantRoleResponse,
+    AuthUserListRequest, AuthUserListResponse, AuthUserRevokeRoleRequest,
+    AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse, Permission,
+    ResponseHeader,
 };
 
 use hashed_password::HashedPassword;
@@ -35,7 +36,9 @@ use token::{Claims, Token};
 /// Proposes an account change, and returns a response that has only a header.
 macro_rules! propose_change {
     ($response:ident, $member:expr, $change:expr) => {
-        Ok(Response::new($response { header: $member.change_accounts($change).await? }))
+        Ok(Response::new($response {
+            header: $member.change_accounts($change).await?,
+        }))
     };
 }
 
@@ -62,7 +65,11 @@ impl Auth for Member {
     ) -> Result<Response<AuthStatusResponse>, Status> {
         let (accounts, header) = self.read_accounts().await?;
         let (enabled, auth_revision) = (accounts.is_enabled(), accounts.revision());
-        Ok(Response::new(AuthStatusResponse { header, enabled, auth_revision }))
+        Ok(Response::new(AuthStatusResponse {
+            header,
+            enabled,
+            auth_revision,
+        }))
     }
 
     async fn authenticate(
@@ -71,7 +78,10 @@ impl Auth for Member {
     ) -> Result<Response<AuthenticateResponse>, Status> {
         let AuthenticateRequest { name, password } = request.into_inner();
         let token = self.log_in(name, password).await?;
-        Ok(Response::new(AuthenticateResponse { header: self.header_now(), token }))
+        Ok(Response::new(AuthenticateResponse {
+            header: self.header_now(),
+            token,
+        }))
     }
 
     async fn user_add(
@@ -79,10 +89,22 @@ impl Auth for Member {
         request: Request<AuthUserAddRequest>,
     ) -> Result<Response<AuthUserAddResponse>, Status> {
         let hashed = request.extensions().get().cloned();
-        let AuthUserAddRequest { name, password, options } = request.into_inner();
+        let AuthUserAddRequest {
+            name,
+            password,
+            options,
+        } = request.into_inner();
         let has_no_password = options.is_some_and(|options| options.no_password);
-        let password = if has_no_password { None } else { Some(self.hash(password, hashed).await?) };
-        propose_change!(AuthUserAddResponse, self, AccountChange::AddUser { name, password })
+        let password = if has_no_password {
+            None
+        } else {
+            Some(self.hash(password, hashed).await?)
+        };
+        propose_change!(
+            AuthUserAddResponse,
+            self,
+            AccountChange::AddUser { name, password }
+        )
     }
 
     async fn user_get(
@@ -91,8 +113,13 @@ impl Auth for Member {
     ) -> Result<Response<AuthUserGetResponse>, Status> {
         let (accounts, header) = self.read_accounts().await?;
         let name = request.into_inner().name;
-        let permitted = accounts.check_user_get(self.caller(), &name).and_then(|()| accounts.roles_of(&name));
-        Ok(Response::new(AuthUserGetResponse { header, roles: permitted.map_err(from_account_refusal)? }))
+        let permitted = accounts
+            .check_user_get(self.caller(), &name)
+            .and_then(|()| accounts.roles_of(&name));
+        Ok(Response::new(AuthUserGetResponse {
+            header,
+            roles: permitted.map_err(from_account_refusal)?,
+        }))
     }
 
     async fn user_list(
@@ -100,8 +127,13 @@ impl Auth for Member {
         _: Request<AuthUserListRequest>,
     ) -> Result<Response<AuthUserListResponse>, Status> {
         let (accounts, header) = self.read_accounts().await?;
-        accounts.check_root(self.caller()).map_err(from_account_refusal)?;
-        Ok(Response::new(AuthUserListResponse { header, users: accounts.users() }))
+        accounts
+            .check_root(self.caller())
+            .map_err(from_account_refusal)?;
+        Ok(Response::new(AuthUserListResponse {
+            header,
+            users: accounts.users(),
+        }))
     }
 
     async fn user_delete(
@@ -109,7 +141,11 @@ impl Auth for Member {
         request: Request<AuthUserDeleteRequest>,
     ) -> Result<Response<AuthUserDeleteResponse>, Status> {
         let name = request.into_inner().name;
-        propose_change!(AuthUserDeleteResponse, self, AccountChange::DeleteUser { name })
+        propose_change!(
+            AuthUserDeleteResponse,
+            self,
+            AccountChange::DeleteUser { name }
+        )
     }
 
     async fn user_change_password(
@@ -119,7 +155,11 @@ impl Auth for Member {
         let hashed = request.extensions().get().cloned();
         let AuthUserChangePasswordRequest { name, password } = request.into_inner();
         let password = self.hash(password, hashed).await?;
-        propose_change!(AuthUserChangePasswordResponse, self, AccountChange::SetPassword { name, password })
+        propose_change!(
+            AuthUserChangePasswordResponse,
+            self,
+            AccountChange::SetPassword { name, password }
+        )
     }
 
     async fn user_grant_role(
@@ -127,7 +167,11 @@ impl Auth for Member {
         request: Request<AuthUserGrantRoleRequest>,
     ) -> Result<Response<AuthUserGrantRoleResponse>, Status> {
         let AuthUserGrantRoleRequest { user, role } = request.into_inner();
-        propose_change!(AuthUserGrantRoleResponse, self, AccountChange::GrantRole { user, role })
+        propose_change!(
+            AuthUserGrantRoleResponse,
+            self,
+            AccountChange::GrantRole { user, role }
+        )
     }
 
     async fn user_revoke_role(
@@ -135,7 +179,11 @@ impl Auth for Member {
         request: Request<AuthUserRevokeRoleRequest>,
     ) -> Result<Response<AuthUserRevokeRoleResponse>, Status> {
         let AuthUserRevokeRoleRequest { name: user, role } = request.into_inner();
-        propose_change!(AuthUserRevokeRoleResponse, self, AccountChange::RevokeRole { user, role })
+        propose_change!(
+            AuthUserRevokeRoleResponse,
+            self,
+            AccountChange::RevokeRole { user, role }
+        )
     }
 
     async fn role_add(
@@ -153,15 +201,20 @@ impl Auth for Member {
         let (accounts, header) = self.read_accounts().await?;
         let role = request.into_inner().role;
         let permitted = accounts.check_role_get(self.caller(), &role);
-        let permissions =
-            permitted.and_then(|()| accounts.permissions(&role)).map_err(from_account_refusal)?;
+        let permissions = permitted
+            .and_then(|()| accounts.permissions(&role))
+            .map_err(from_account_refusal)?;
         let permission = |(key, range_end, access)| {
             let perm_type = match access {
                 Access::Read => Type::Read,
                 Access::Write => Type::Write,
                 Access::ReadWrite => Type::Readwrite,
             };
-            Permission { perm_type: perm_type.into(), key, range_end }
+            Permission {
+                perm_type: perm_type.into(),
+                key,
+                range_end,
+            }
         };
         Ok(Response::new(AuthRoleGetResponse {
             header,
@@ -174,8 +227,13 @@ impl Auth for Member {
         _: Request<AuthRoleListRequest>,
     ) -> Result<Response<AuthRoleListResponse>, Status> {
         let (accounts, header) = self.read_accounts().await?;
-        accounts.check_root(self.caller()).map_err(from_account_refusal)?;
-        Ok(Response::new(AuthRoleListResponse { header, roles: accounts.roles() }))
+        accounts
+            .check_root(self.caller())
+            .map_err(from_account_refusal)?;
+        Ok(Response::new(AuthRoleListResponse {
+            header,
+            roles: accounts.roles(),
+        }))
     }
 
     async fn role_delete(
@@ -183,7 +241,11 @@ impl Auth for Member {
         request: Request<AuthRoleDeleteRequest>,
     ) -> Result<Response<AuthRoleDeleteResponse>, Status> {
         let name = request.into_inner().role;
-        propose_change!(AuthRoleDeleteResponse, self, AccountChange::DeleteRole { name })
+        propose_change!(
+            AuthRoleDeleteResponse,
+            self,
+            AccountChange::DeleteRole { name }
+        )
     }
 
     async fn role_grant_permission(
@@ -192,13 +254,22 @@ impl Auth for Member {
     ) -> Result<Response<AuthRoleGrantPermissionResponse>, Status> {
         let AuthRoleGrantPermissionRequest { name: role, perm } = request.into_inner();
         let missing = || Status::invalid_argument("etcdserver: permission not given");
-        let Permission { perm_type, key, range_end } = perm.ok_or_else(missing)?;
+        let Permission {
+            perm_type,
+            key,
+            range_end,
+        } = perm.ok_or_else(missing)?;
         let access = match Type::try_from(perm_type).map_err(|_| missing())? {
             Type::Read => Access::Read,
             Type::Write => Access::Write,
             Type::Readwrite => Access::ReadWrite,
         };
-        let permit = AccountChange::Permit { role, key, range_end, access };
+        let permit = AccountChange::Permit {
+            role,
+            key,
+            range_end,
+            access,
+        };
         propose_change!(AuthRoleGrantPermissionResponse, self, permit)
     }
 
@@ -206,19 +277,33 @@ impl Auth for Member {
         &self,
         request: Request<AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<AuthRoleRevokePermissionResponse>, Status> {
-        let AuthRoleRevokePermissionRequest { role, key, range_end } = request.into_inner();
+        let AuthRoleRevokePermissionRequest {
+            role,
+            key,
+            range_end,
+        } = request.into_inner();
         propose_change!(
             AuthRoleRevokePermissionResponse,
             self,
-            AccountChange::Forbid { role, key, range_end }
+            AccountChange::Forbid {
+                role,
+                key,
+                range_end
+            }
         )
     }
 }
 
 impl Member {
-    async fn change_accounts(&self, change: AccountChange) -> Result<Option<ResponseHeader>, Status> {
+    async fn change_accounts(
+        &self,
+        change: AccountChange,
+    ) -> Result<Option<ResponseHeader>, Status> {
         self.require_authenticated()?;
-        match self.execute(Command::Account(self.caller().clone(), change)).await? {
+        match self
+            .execute(Command::Account(self.caller().clone(), change))
+            .await?
+        {
             Done::Revision(revision) => Ok(self.header(revision)),
             other => Err(unexpected_result(&other)),
         }
@@ -233,8 +318,16 @@ impl Member {
 
     /// Returns the hash to store for a new password, if the caller may set passwords. The permission is checked again when the change is
     /// applied. As in etcd, a plain password takes precedence over a hashed password.
-    async fn hash(&self, password: String, hashed: Option<HashedPassword>) -> Result<Hidden<String>, Status> {
-        self.read_accounts().await?.0.check_root(self.caller()).map_err(from_account_refusal)?;
+    async fn hash(
+        &self,
+        password: String,
+        hashed: Option<HashedPassword>,
+    ) -> Result<Hidden<String>, Status> {
+        self.read_accounts()
+            .await?
+            .0
+            .check_root(self.caller())
+            .map_err(from_account_refusal)?;
         match hashed {
             _ if !password.is_empty() => self.passwords().hash(password).await,
             Some(hashed) => hashed.decode(),
@@ -247,20 +340,35 @@ impl Member {
     /// Verifies the password and returns a token for the user.
     async fn log_in(&self, name: String, password: String) -> Result<String, Status> {
         // Once the tick is applied, this member's accounts and log time are current.
-        self.execute(Command::Store(coordination::Command::Tick)).await?;
+        self.execute(Command::Store(coordination::Command::Tick))
+            .await?;
         let accounts = self.accounts();
         if !accounts.is_enabled() {
-            return Err(Status::failed_precondition("etcdserver: authentication is not enabled"));
+            return Err(Status::failed_precondition(
+                "etcdserver: authentication is not enabled",
+            ));
         }
-        let (hash, since) = accounts.password(&name).map(|(hash, since)| (hash.clone(), since)).unzip();
+        let (hash, since) = accounts
+            .password(&name)
+            .map(|(hash, since)| (hash.clone(), since))
+            .unzip();
         let is_valid = self.passwords().verify(password, hash).await?;
         let Some(since) = since.filter(|_| is_valid) else {
             tracing::info!("a login as {name:?} failed");
             return Err(Status::invalid_argument(AUTH_FAILED));
         };
         let accounts = self.accounts_for_signing().await?;
-        let ends_ms = self.feeds().log_time().0.saturating_add(self.token_validity_ms());
-        let claims = Claims { user: name, since, revision: accounts.revision(), ends_ms };
+        let ends_ms = self
+            .feeds()
+            .log_time()
+            .0
+            .saturating_add(self.token_validity_ms());
+        let claims = Claims {
+            user: name,
+            since,
+            revision: accounts.revision(),
+            ends_ms,
+        };
         // If authentication was disabled and enabled again meanwhile, the key differs. The token is then rejected, and the client logs in again.
         claims
             .sign(self.node().cluster().as_str(), &accounts)
@@ -270,14 +378,21 @@ impl Member {
     /// Returns the caller that a request's token identifies or, without a token, the user named in the client certificate.
     pub(crate) async fn identify(&self, token: Option<&[u8]>, certificate: Option<&str>) -> Caller {
         let Some(token) = token else {
-            return certificate.map_or(Caller::Nobody, |user| Caller::Certificate { user: user.to_owned() });
+            return certificate.map_or(Caller::Nobody, |user| Caller::Certificate {
+                user: user.to_owned(),
+            });
         };
         let token = Token::parse(token.strip_prefix(b"Bearer ").unwrap_or(token));
-        if token.as_ref().is_some_and(|token| token.revision() > self.accounts().revision()) {
+        if token
+            .as_ref()
+            .is_some_and(|token| token.revision() > self.accounts().revision())
+        {
             // Another member issued the token, and this member lags. If it cannot catch up, the token is verified against the local state.
             let _ = self.read(ReadLevel::Linearizable, |_| ()).await;
         }
-        let Ok(Some(accounts)) = self.accounts_for_tokens().await else { return Caller::Stranger };
+        let Ok(Some(accounts)) = self.accounts_for_tokens().await else {
+            return Caller::Stranger;
+        };
         match token {
             Some(token) => self.use_token(token, &accounts),
             None if accounts.is_enabled() => Caller::Stranger,

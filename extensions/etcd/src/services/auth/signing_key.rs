@@ -21,21 +21,27 @@ const RANDOM_BYTES: usize = 24;
 /// Generates a random key for this cluster.
 pub(super) fn generate(cluster: &str) -> Result<Hidden<[u8; 32]>, Status> {
     let mut key = [0; 32];
-    getrandom::fill(&mut key)
-        .map_err(|error| Status::internal(format!("cannot generate a random signing key: {error}")))?;
+    getrandom::fill(&mut key).map_err(|error| {
+        Status::internal(format!("cannot generate a random signing key: {error}"))
+    })?;
     Ok(Hidden(with_tag(key, cluster)))
 }
 
 fn with_tag(mut key: [u8; 32], cluster: &str) -> [u8; 32] {
     let (random, tag) = key.split_at_mut(RANDOM_BYTES);
-    let digest = Sha256::new_with_prefix(random).chain_update(cluster).finalize();
+    let digest = Sha256::new_with_prefix(random)
+        .chain_update(cluster)
+        .finalize();
     tag.copy_from_slice(&digest[..tag.len()]);
     key
 }
 
 /// Returns the signing key of `accounts` if it was not generated for `cluster`.
 fn inherited_key(accounts: &Accounts, cluster: &str) -> Option<[u8; 32]> {
-    accounts.key().copied().filter(|key| with_tag(*key, cluster) != *key)
+    accounts
+        .key()
+        .copied()
+        .filter(|key| with_tag(*key, cluster) != *key)
 }
 
 impl Member {
@@ -45,8 +51,11 @@ impl Member {
         if inherited_key(&accounts, cluster.as_str()).is_none() {
             return Ok(Some(accounts));
         }
-        let (accounts, can_replace) =
-            self.read(LOCAL, |state| (state.accounts.clone(), state.can_replace_key())).await?;
+        let (accounts, can_replace) = self
+            .read(LOCAL, |state| {
+                (state.accounts.clone(), state.can_replace_key())
+            })
+            .await?;
         Ok(Some(accounts)
             .filter(|accounts| !can_replace || inherited_key(accounts, cluster.as_str()).is_none()))
     }
@@ -58,11 +67,17 @@ impl Member {
         }
         let cluster = self.node().cluster();
         if let Some(old) = inherited_key(&self.accounts(), cluster.as_str()) {
-            let replace = AccountChange::ReplaceKey { old: Hidden(old), new: generate(cluster.as_str())? };
-            self.execute(Command::Account(Caller::Server, replace)).await?;
+            let replace = AccountChange::ReplaceKey {
+                old: Hidden(old),
+                new: generate(cluster.as_str())?,
+            };
+            self.execute(Command::Account(Caller::Server, replace))
+                .await?;
         }
         let replaced = self.accounts_for_tokens().await?;
-        replaced.ok_or_else(|| Status::unavailable("the key that signs tokens has changed; log in again"))
+        replaced.ok_or_else(|| {
+            Status::unavailable("the key that signs tokens has changed; log in again")
+        })
     }
 }
 

@@ -39,7 +39,9 @@ impl Claims {
     pub(crate) fn sign(&self, cluster: &str, accounts: &Accounts) -> Option<String> {
         let mut claims = BytesMut::new();
         self.encode(&mut claims).ok()?;
-        let signature = signature(cluster, accounts.key()?, &claims).finalize().into_bytes();
+        let signature = signature(cluster, accounts.key()?, &claims)
+            .finalize()
+            .into_bytes();
         let mut text = String::with_capacity(2 * (SIGNATURE_BYTES + claims.len()));
         for byte in signature.iter().chain(&claims) {
             let _ = write!(text, "{byte:02x}");
@@ -52,13 +54,22 @@ impl Token {
     /// Parses a token without verifying its signature.
     pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         let digit = |digit: u8| char::from(digit).to_digit(16);
-        let byte = |pair: &[u8]| u8::try_from(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?).ok();
-        let mut signed = text.chunks(2).map(byte).collect::<Option<Vec<u8>>>().map(Bytes::from)?;
+        let byte =
+            |pair: &[u8]| u8::try_from(digit(*pair.first()?)? << 4 | digit(*pair.get(1)?)?).ok();
+        let mut signed = text
+            .chunks(2)
+            .map(byte)
+            .collect::<Option<Vec<u8>>>()
+            .map(Bytes::from)?;
         if signed.len() < SIGNATURE_BYTES {
             return None;
         }
         let signature = signed.split_to(SIGNATURE_BYTES);
-        Some(Self { claims: Claims::decode(signed.clone()).ok()?, signature, signed })
+        Some(Self {
+            claims: Claims::decode(signed.clone()).ok()?,
+            signature,
+            signed,
+        })
     }
 
     pub(crate) const fn revision(&self) -> u64 {
@@ -78,12 +89,19 @@ impl Token {
 
     /// Verifies the signature and the expiry, and returns the caller. Each request later checks that the user and its password are unchanged.
     pub(crate) fn caller(self, cluster: &str, accounts: &Accounts, now: LogTime) -> Caller {
-        let Some(key) = accounts.key() else { return Caller::Nobody };
-        let is_authentic = signature(cluster, key, &self.signed).verify_slice(&self.signature).is_ok();
+        let Some(key) = accounts.key() else {
+            return Caller::Nobody;
+        };
+        let is_authentic = signature(cluster, key, &self.signed)
+            .verify_slice(&self.signature)
+            .is_ok();
         if !is_authentic || now.0 > self.claims.ends_ms {
             return Caller::Stranger;
         }
-        Caller::Password { user: self.claims.user, since: self.claims.since }
+        Caller::Password {
+            user: self.claims.user,
+            since: self.claims.since,
+        }
     }
 }
 
@@ -105,9 +123,17 @@ mod tests {
         let mut accounts = Accounts::default();
         let root = || "root".to_owned();
         for change in [
-            AccountChange::AddUser { name: root(), password: None },
-            AccountChange::GrantRole { user: root(), role: root() },
-            AccountChange::Enable { key: Hidden([key; 32]) },
+            AccountChange::AddUser {
+                name: root(),
+                password: None,
+            },
+            AccountChange::GrantRole {
+                user: root(),
+                role: root(),
+            },
+            AccountChange::Enable {
+                key: Hidden([key; 32]),
+            },
         ] {
             accounts.change(change).unwrap();
         }
@@ -116,28 +142,65 @@ mod tests {
 
     #[test]
     fn token_forged_or_expired_is_rejected() {
-        let claims = Claims { user: "a".to_owned(), since: 7, revision: 9, ends_ms: 100 };
+        let claims = Claims {
+            user: "a".to_owned(),
+            since: 7,
+            revision: 9,
+            ends_ms: 100,
+        };
         let token = claims.sign("c", &accounts(1)).unwrap();
         let caller = |token: &str, cluster, accounts, now| {
-            Token::parse(token.as_bytes()).map(|token| token.caller(cluster, &accounts, LogTime(now)))
+            Token::parse(token.as_bytes())
+                .map(|token| token.caller(cluster, &accounts, LogTime(now)))
         };
-        let known = Some(Caller::Password { user: "a".to_owned(), since: 7 });
+        let known = Some(Caller::Password {
+            user: "a".to_owned(),
+            since: 7,
+        });
         assert_eq!(caller(&token, "c", accounts(1), 100), known);
-        assert_eq!(caller(&token, "c", accounts(1), 101), Some(Caller::Stranger), "expired");
-        assert_eq!(caller(&token, "d", accounts(1), 0), Some(Caller::Stranger), "another cluster");
-        assert_eq!(caller(&token, "c", accounts(2), 0), Some(Caller::Stranger), "another key");
-        assert_eq!(caller(&token, "c", Accounts::default(), 0), Some(Caller::Nobody), "auth is disabled");
+        assert_eq!(
+            caller(&token, "c", accounts(1), 101),
+            Some(Caller::Stranger),
+            "expired"
+        );
+        assert_eq!(
+            caller(&token, "d", accounts(1), 0),
+            Some(Caller::Stranger),
+            "another cluster"
+        );
+        assert_eq!(
+            caller(&token, "c", accounts(2), 0),
+            Some(Caller::Stranger),
+            "another key"
+        );
+        assert_eq!(
+            caller(&token, "c", Accounts::default(), 0),
+            Some(Caller::Nobody),
+            "auth is disabled"
+        );
         for at in 0..token.len() {
             let mut forged = token.clone().into_bytes();
             forged[at] = if forged[at] == b'1' { b'2' } else { b'1' };
             let caller = caller(&String::from_utf8(forged).unwrap(), "c", accounts(1), 0);
-            assert!(matches!(caller, None | Some(Caller::Stranger)), "{at}: {caller:?}");
+            assert!(
+                matches!(caller, None | Some(Caller::Stranger)),
+                "{at}: {caller:?}"
+            );
         }
     }
 
     #[test]
     fn parse_malformed_token_fails() {
-        for text in ["", "1", "zz", "+1", "ä", &"0".repeat(63), &"0".repeat(64), &"f".repeat(90)] {
+        for text in [
+            "",
+            "1",
+            "zz",
+            "+1",
+            "ä",
+            &"0".repeat(63),
+            &"0".repeat(64),
+            &"f".repeat(90),
+        ] {
             assert!(Token::parse(text.as_bytes()).is_none(), "{text}");
         }
     }

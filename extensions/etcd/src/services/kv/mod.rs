@@ -33,7 +33,8 @@ const INLINE_KEYS_MAX: u64 = 256;
 
 #[async_trait]
 impl Kv for Member {
-    type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
+    type RangeStreamStream =
+        Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
 
     async fn range_stream(
         &self,
@@ -42,10 +43,18 @@ impl Kv for Member {
         let request = request.into_inner();
         request::query(&request)?;
         range_stream::check(&request)?;
-        let level = if request.serializable { LOCAL } else { ReadLevel::Linearizable };
+        let level = if request.serializable {
+            LOCAL
+        } else {
+            ReadLevel::Linearizable
+        };
         let range = key_range(request.key.clone(), request.range_end.clone())?;
         let contents = self.authorized_contents(&range, level).await?;
-        Ok(Response::new(Box::pin(RangeStream::send(self.clone(), contents, request))))
+        Ok(Response::new(Box::pin(RangeStream::send(
+            self.clone(),
+            contents,
+            request,
+        ))))
     }
 
     async fn delete_range(
@@ -54,9 +63,14 @@ impl Kv for Member {
     ) -> Result<Response<DeleteRangeResponse>, Status> {
         let request = request.into_inner();
         self.check_size(&request).await?;
-        let done = self.transact(Transaction::new().then(request::delete(request)?)).await?;
+        let done = self
+            .transact(Transaction::new().then(request::delete(request)?))
+            .await?;
         let header = self.header(done.revision);
-        Ok(Response::new(response::delete(done.answers.into_iter().next(), header)))
+        Ok(Response::new(response::delete(
+            done.answers.into_iter().next(),
+            header,
+        )))
     }
 
     async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
@@ -80,9 +94,9 @@ impl Kv for Member {
     ) -> Result<Response<CompactionResponse>, Status> {
         let revision = Revision(request.into_inner().revision.try_into().unwrap_or_default());
         match self.propose(Command::Compact(revision)).await? {
-            Done::Revision(revision) => {
-                Ok(Response::new(CompactionResponse { header: self.header(revision) }))
-            }
+            Done::Revision(revision) => Ok(Response::new(CompactionResponse {
+                header: self.header(revision),
+            })),
             other => Err(unexpected_result(&other)),
         }
     }
@@ -95,19 +109,35 @@ impl Member {
         level: ReadLevel,
         transaction: Transaction,
     ) -> Result<TransactionAnswer, Status> {
-        let (accounts, store) =
-            self.read(level, |state| (state.accounts.clone(), state.store.clone())).await?;
-        accounts.check_transaction(self.caller(), &transaction, &store).map_err(from_account_refusal)?;
-        let result = self.scan_pool().run(move || store.preview_with_limit(&transaction, usize::MAX)).await?;
+        let (accounts, store) = self
+            .read(level, |state| (state.accounts.clone(), state.store.clone()))
+            .await?;
+        accounts
+            .check_transaction(self.caller(), &transaction, &store)
+            .map_err(from_account_refusal)?;
+        let result = self
+            .scan_pool()
+            .run(move || store.preview_with_limit(&transaction, usize::MAX))
+            .await?;
         result.map_err(|refusal| from_store_refusal(&refusal))
     }
 
     /// Runs a query: inline if it scans few keys, otherwise on a blocking thread.
-    pub(crate) async fn search(&self, contents: Contents, query: RangeQuery) -> Result<Selection, Status> {
+    pub(crate) async fn search(
+        &self,
+        contents: Contents,
+        query: RangeQuery,
+    ) -> Result<Selection, Status> {
         let found = match contents.select(&query, INLINE_KEYS_MAX) {
-            Ok(None) => self.scan_pool().run(move || contents.select(&query, u64::MAX)).await?,
+            Ok(None) => {
+                self.scan_pool()
+                    .run(move || contents.select(&query, u64::MAX))
+                    .await?
+            }
             found => found,
         };
-        found.map(Option::unwrap_or_default).map_err(|refusal| from_store_refusal(&refusal))
+        found
+            .map(Option::unwrap_or_default)
+            .map_err(|refusal| from_store_refusal(&refusal))
     }
 }

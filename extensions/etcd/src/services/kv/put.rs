@@ -22,12 +22,22 @@ pub(crate) async fn handle(member: &Member, call: Request<Body>) -> Result<Respo
     let (done, _) = join(put(member, request), messages.trailers()).await;
     let mut message = Vec::new();
     framing::begin_message(&done?, 0, &mut message)?;
-    let frames = [Ok(Frame::data(Bytes::from(message))), framing::trailers(&Status::ok(""))];
-    Ok(framing::response(Body::new(StreamBody::new(futures::stream::iter(frames)))))
+    let frames = [
+        Ok(Frame::data(Bytes::from(message))),
+        framing::trailers(&Status::ok("")),
+    ];
+    Ok(framing::response(Body::new(StreamBody::new(
+        futures::stream::iter(frames),
+    ))))
 }
 
 async fn put(member: &Member, request: PutRequest) -> Result<PutResponse, Status> {
     member.check_size(&request).await?;
-    let done = member.transact(Transaction::new().then(request::put(request)?)).await?;
-    Ok(response::put(done.answers.into_iter().next(), member.header(done.revision)))
+    let done = member
+        .transact(Transaction::new().then(request::put(request)?))
+        .await?;
+    Ok(response::put(
+        done.answers.into_iter().next(),
+        member.header(done.revision),
+    ))
 }

@@ -34,12 +34,18 @@ pub(crate) async fn handle(member: &Member, call: Request<Body>) -> Result<Respo
     let request = framing::first_message(&mut messages).await?;
     // Dropping the request stream before its end would reset the HTTP/2 stream.
     messages.trailers().await?;
-    Ok(framing::response(Body::new(execute(member, request).await?)))
+    Ok(framing::response(Body::new(
+        execute(member, request).await?,
+    )))
 }
 
 async fn execute(member: &Member, request: RangeRequest) -> Result<RangeBody, Status> {
     let query = request::query(&request)?;
-    let level = if request.serializable { LOCAL } else { ReadLevel::Linearizable };
+    let level = if request.serializable {
+        LOCAL
+    } else {
+        ReadLevel::Linearizable
+    };
     let has_values = !request.keys_only;
     let is_single = request.range_end.is_empty();
     let range = key_range(request.key, request.range_end)?;
@@ -47,20 +53,36 @@ async fn execute(member: &Member, request: RangeRequest) -> Result<RangeBody, St
         // Look the key up without cloning the contents: while a clone exists, each write copies the tree nodes that it changes.
         let caller = member.caller().clone();
         let read = member.read(level, move |state| {
-            state.accounts.check_read(&caller, &range).map_err(from_account_refusal)?;
-            state.store.contents().select(&query, u64::MAX).map_err(|refusal| from_store_refusal(&refusal))
+            state
+                .accounts
+                .check_read(&caller, &range)
+                .map_err(from_account_refusal)?;
+            state
+                .store
+                .contents()
+                .select(&query, u64::MAX)
+                .map_err(|refusal| from_store_refusal(&refusal))
         });
         return RangeBody::new(member, read.await??.unwrap_or_default(), has_values);
     }
     let contents = member.authorized_contents(&range, level).await?;
     // Comparing even a few values may take long.
-    let keys_max = if request.sort_target == i32::from(SortTarget::Value) { 1 } else { INLINE_KEYS_MAX };
-    if let Some(found) = contents.select(&query, keys_max).map_err(|refusal| from_store_refusal(&refusal))? {
+    let keys_max = if request.sort_target == i32::from(SortTarget::Value) {
+        1
+    } else {
+        INLINE_KEYS_MAX
+    };
+    if let Some(found) = contents
+        .select(&query, keys_max)
+        .map_err(|refusal| from_store_refusal(&refusal))?
+    {
         return RangeBody::new(member, found, has_values);
     }
     let owner = member.clone();
     let search = member.scan_pool().run(move || {
-        let found = contents.select(&query, u64::MAX).map_err(|refusal| from_store_refusal(&refusal))?;
+        let found = contents
+            .select(&query, u64::MAX)
+            .map_err(|refusal| from_store_refusal(&refusal))?;
         RangeBody::new(&owner, found.unwrap_or_default(), has_values)
     });
     search.await?
@@ -79,11 +101,23 @@ struct RangeBody {
 
 impl RangeBody {
     fn new(member: &Member, found: Selection, has_values: bool) -> Result<Self, Status> {
-        let Selection { revision, mut pairs, has_more, count } = found;
+        let Selection {
+            revision,
+            mut pairs,
+            has_more,
+            count,
+        } = found;
         let header = member.header(revision);
-        let fields = RangeResponse { header, kvs: Vec::new(), more: has_more, count: to_i64(count) };
-        let pairs_bytes =
-            pairs.iter().map(|pair| KeyValueEncoder::new(pair, has_values).bytes(KVS) as u64).sum();
+        let fields = RangeResponse {
+            header,
+            kvs: Vec::new(),
+            more: has_more,
+            count: to_i64(count),
+        };
+        let pairs_bytes = pairs
+            .iter()
+            .map(|pair| KeyValueEncoder::new(pair, has_values).bytes(KVS) as u64)
+            .sum();
         let mut head = Vec::new();
         framing::begin_message(&fields, pairs_bytes, &mut head)?;
         // A sorted query has collected more pairs than its limit.
@@ -91,9 +125,19 @@ impl RangeBody {
             pairs.shrink_to_fit();
         }
         let is_long = pairs.len() as u64 > INLINE_KEYS_MAX;
-        let permit = is_long.then(|| member.reserve_unsent_keys(pairs.len()).ok_or_else(too_many_requests));
+        let permit = is_long.then(|| {
+            member
+                .reserve_unsent_keys(pairs.len())
+                .ok_or_else(too_many_requests)
+        });
         let (permit, pairs) = (permit.transpose()?, pairs.into_iter());
-        Ok(Self { head, pairs, has_values, has_ended: false, permit })
+        Ok(Self {
+            head,
+            pairs,
+            has_values,
+            has_ended: false,
+            permit,
+        })
     }
 
     /// Encodes the next chunk. Returns an empty chunk once everything is sent.
@@ -115,7 +159,10 @@ impl hyper::body::Body for RangeBody {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         let chunk = this.next_chunk();
         Poll::Ready(if chunk.is_empty() {

@@ -18,12 +18,27 @@ const PAGE_BYTES: usize = 512 << 10;
 pub(super) fn check(request: &RangeRequest) -> Result<(), Status> {
     let is_by_key = request.sort_target == i32::from(SortTarget::Key);
     if !is_by_key || request.sort_order == i32::from(SortOrder::Descend) {
-        return Err(Status::unimplemented("RangeStream does not support custom sort orders"));
+        return Err(Status::unimplemented(
+            "RangeStream does not support custom sort orders",
+        ));
     }
-    let RangeRequest { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision, .. } =
-        request;
-    if [min_mod_revision, max_mod_revision, min_create_revision, max_create_revision] != [&0; 4] {
-        return Err(Status::unimplemented("RangeStream does not support revision filters"));
+    let RangeRequest {
+        min_mod_revision,
+        max_mod_revision,
+        min_create_revision,
+        max_create_revision,
+        ..
+    } = request;
+    if [
+        min_mod_revision,
+        max_mod_revision,
+        min_create_revision,
+        max_create_revision,
+    ] != [&0; 4]
+    {
+        return Err(Status::unimplemented(
+            "RangeStream does not support revision filters",
+        ));
     }
     Ok(())
 }
@@ -43,7 +58,12 @@ impl RangeStream {
         contents: Contents,
         request: RangeRequest,
     ) -> impl Stream<Item = Result<RangeStreamResponse, Status>> {
-        let pages = Some(Self { member, contents, request, sent: 0 });
+        let pages = Some(Self {
+            member,
+            contents,
+            request,
+            sent: 0,
+        });
         stream::try_unfold(pages, |pages: Option<Self>| async move {
             match pages {
                 Some(pages) => pages.next().await.map(Some),
@@ -58,7 +78,11 @@ impl RangeStream {
             (Vec::new(), false)
         } else {
             let contents = self.contents.clone();
-            let page = self.member.scan_pool().run(move || contents.page(&query, PAGE_BYTES)).await?;
+            let page = self
+                .member
+                .scan_pool()
+                .run(move || contents.page(&query, PAGE_BYTES))
+                .await?;
             page.map_err(|refusal| from_store_refusal(&refusal))?
         };
         self.sent += found.len() as u64;
@@ -68,16 +92,40 @@ impl RangeStream {
             self.request.key = [&last.key[..], b"\0"].concat().into();
         }
         let kvs = found.into_iter().map(response::to_wire_pair).collect();
-        let response = RangeResponse { kvs, ..RangeResponse::default() };
+        let response = RangeResponse {
+            kvs,
+            ..RangeResponse::default()
+        };
         // A `limit` of 0 or less means no limit. Only the last page has the header and the count.
         if has_more && (limit <= 0 || self.request.limit > 0) {
-            return Ok((RangeStreamResponse { range_response: Some(response) }, Some(self)));
+            return Ok((
+                RangeStreamResponse {
+                    range_response: Some(response),
+                },
+                Some(self),
+            ));
         }
         let header = self.member.header(self.contents.revision());
-        let count =
-            to_i64(self.sent + if has_more || self.request.count_only { self.count().await? } else { 0 });
-        let response = RangeResponse { header, more: has_more, count, ..response };
-        Ok((RangeStreamResponse { range_response: Some(response) }, None))
+        let count = to_i64(
+            self.sent
+                + if has_more || self.request.count_only {
+                    self.count().await?
+                } else {
+                    0
+                },
+        );
+        let response = RangeResponse {
+            header,
+            more: has_more,
+            count,
+            ..response
+        };
+        Ok((
+            RangeStreamResponse {
+                range_response: Some(response),
+            },
+            None,
+        ))
     }
 
     /// Counts the remaining keys.

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use coordination::{
-    Condition, Delete, Detail, Direction, KeyRange, LeaseId, OrderBy, Property, Put, RangeQuery, Relation,
-    Revision, Transaction,
+    Condition, Delete, Detail, Direction, KeyRange, LeaseId, OrderBy, Property, Put, RangeQuery,
+    Relation, Revision, Transaction,
 };
 use quorate::ReadLevel;
 use tonic::Status;
@@ -43,7 +43,11 @@ pub(super) fn query(request: &RangeRequest) -> Result<RangeQuery, Status> {
         SortTarget::Mod => OrderBy::ModRevision,
         SortTarget::Value => OrderBy::Value,
     };
-    let direction = if order == SortOrder::Descend { Direction::Descending } else { Direction::Ascending };
+    let direction = if order == SortOrder::Descend {
+        Direction::Descending
+    } else {
+        Direction::Ascending
+    };
     query = query.order(by, direction);
     let (first, last) = revisions(request.min_mod_revision, request.max_mod_revision);
     query = query.put_within(first, last);
@@ -62,7 +66,11 @@ fn positive(number: i64) -> Option<u64> {
 
 /// Converts a revision filter into inclusive bounds. 0 means unbounded, and a negative `max` matches nothing.
 fn revisions(min: i64, max: i64) -> (Revision, Revision) {
-    let last = if max == 0 { u64::MAX } else { max.try_into().unwrap_or_default() };
+    let last = if max == 0 {
+        u64::MAX
+    } else {
+        max.try_into().unwrap_or_default()
+    };
     (Revision(min.try_into().unwrap_or_default()), Revision(last))
 }
 
@@ -86,12 +94,20 @@ pub(super) fn put(request: PutRequest) -> Result<Put, Status> {
     } else if request.lease != 0 {
         put = put.lease(LeaseId(request.lease));
     }
-    Ok(if request.prev_kv { put.return_previous() } else { put })
+    Ok(if request.prev_kv {
+        put.return_previous()
+    } else {
+        put
+    })
 }
 
 pub(super) fn delete(request: DeleteRangeRequest) -> Result<Delete, Status> {
     let delete = Delete::new(key_range(request.key, request.range_end)?);
-    Ok(if request.prev_kv { delete.return_previous() } else { delete })
+    Ok(if request.prev_kv {
+        delete.return_previous()
+    } else {
+        delete
+    })
 }
 
 /// Converts a transaction. The recursion is bounded, because decoded messages nest at most 100 levels deep.
@@ -113,7 +129,9 @@ pub(super) fn transaction(request: TxnRequest) -> Result<Transaction, Status> {
             Request::RequestRange(range) => transaction.otherwise(query(&range)?),
             Request::RequestPut(request) => transaction.otherwise(put(request)?),
             Request::RequestDeleteRange(request) => transaction.otherwise(delete(request)?),
-            Request::RequestTxn(inner) => transaction.otherwise_transaction(self::transaction(inner)?),
+            Request::RequestTxn(inner) => {
+                transaction.otherwise_transaction(self::transaction(inner)?)
+            }
         };
     }
     Ok(transaction)
@@ -132,11 +150,17 @@ pub(super) fn read_level(request: &TxnRequest) -> Option<ReadLevel> {
         }
     }
     let is_local = !reads.is_empty() && !reads.contains(&false);
-    Some(if is_local { LOCAL } else { ReadLevel::Linearizable })
+    Some(if is_local {
+        LOCAL
+    } else {
+        ReadLevel::Linearizable
+    })
 }
 
 fn operation_of(operation: RequestOp) -> Result<Request, Status> {
-    operation.request.ok_or_else(|| Status::invalid_argument(KEY_NOT_FOUND))
+    operation
+        .request
+        .ok_or_else(|| Status::invalid_argument(KEY_NOT_FOUND))
 }
 
 fn condition(compare: Compare) -> Result<Condition, Status> {
@@ -148,19 +172,28 @@ fn condition(compare: Compare) -> Result<Condition, Status> {
         CompareResult::NotEqual => Relation::NotEqual,
     };
     // An operand that is missing or belongs to another target counts as 0 or empty.
-    let property = match (CompareTarget::try_from(compare.target).map_err(unknown)?, compare.target_union) {
+    let property = match (
+        CompareTarget::try_from(compare.target).map_err(unknown)?,
+        compare.target_union,
+    ) {
         (CompareTarget::Version, Some(TargetUnion::Version(number))) => Property::Version(number),
         (CompareTarget::Version, _) => Property::Version(0),
         (CompareTarget::Create, Some(TargetUnion::CreateRevision(number))) => {
             Property::CreateRevision(number)
         }
         (CompareTarget::Create, _) => Property::CreateRevision(0),
-        (CompareTarget::Mod, Some(TargetUnion::ModRevision(number))) => Property::ModRevision(number),
+        (CompareTarget::Mod, Some(TargetUnion::ModRevision(number))) => {
+            Property::ModRevision(number)
+        }
         (CompareTarget::Mod, _) => Property::ModRevision(0),
         (CompareTarget::Lease, Some(TargetUnion::Lease(number))) => Property::Lease(number),
         (CompareTarget::Lease, _) => Property::Lease(0),
         (CompareTarget::Value, Some(TargetUnion::Value(value))) => Property::Value(value),
         (CompareTarget::Value, _) => Property::Value(Bytes::new()),
     };
-    Ok(Condition::new(key_range(compare.key, compare.range_end)?, relation, property))
+    Ok(Condition::new(
+        key_range(compare.key, compare.range_end)?,
+        relation,
+        property,
+    ))
 }

@@ -30,26 +30,58 @@ fn range(found: RangeAnswer, header: Option<ResponseHeader>) -> RangeResponse {
 }
 
 pub(super) fn put(result: Option<OperationAnswer>, header: Option<ResponseHeader>) -> PutResponse {
-    let previous = if let Some(OperationAnswer::Put(previous)) = result { previous } else { None };
-    PutResponse { header, prev_kv: previous.map(to_wire_pair) }
+    let previous = if let Some(OperationAnswer::Put(previous)) = result {
+        previous
+    } else {
+        None
+    };
+    PutResponse {
+        header,
+        prev_kv: previous.map(to_wire_pair),
+    }
 }
 
-pub(super) fn delete(result: Option<OperationAnswer>, header: Option<ResponseHeader>) -> DeleteRangeResponse {
+pub(super) fn delete(
+    result: Option<OperationAnswer>,
+    header: Option<ResponseHeader>,
+) -> DeleteRangeResponse {
     let Some(OperationAnswer::Delete { count, previous }) = result else {
-        return DeleteRangeResponse { header, ..DeleteRangeResponse::default() };
+        return DeleteRangeResponse {
+            header,
+            ..DeleteRangeResponse::default()
+        };
     };
     let prev_kvs = previous.into_iter().map(to_wire_pair).collect();
-    DeleteRangeResponse { header, deleted: to_i64(count), prev_kvs }
+    DeleteRangeResponse {
+        header,
+        deleted: to_i64(count),
+        prev_kvs,
+    }
 }
 
 pub(super) fn transaction(done: TransactionAnswer, header: Option<ResponseHeader>) -> TxnResponse {
-    let TransactionAnswer { revision, succeeded, answers } = done;
+    let TransactionAnswer {
+        revision,
+        succeeded,
+        answers,
+    } = done;
     // Operations before the first write see the previous revision.
     let has_writes = answers.iter().any(is_change);
-    let current_revision = if has_writes { revision.prev() } else { revision };
-    let mut builder =
-        ResponseBuilder { results: answers.into_iter(), current_revision, write_revision: revision };
-    TxnResponse { header, succeeded, responses: builder.take(usize::MAX) }
+    let current_revision = if has_writes {
+        revision.prev()
+    } else {
+        revision
+    };
+    let mut builder = ResponseBuilder {
+        results: answers.into_iter(),
+        current_revision,
+        write_revision: revision,
+    };
+    TxnResponse {
+        header,
+        succeeded,
+        responses: builder.take(usize::MAX),
+    }
 }
 
 fn is_change(result: &OperationAnswer) -> bool {
@@ -87,16 +119,22 @@ impl ResponseBuilder {
             let response = match result {
                 OperationAnswer::Range(found) => Response::ResponseRange(range(found, header)),
                 OperationAnswer::Put(_) => Response::ResponsePut(put(Some(result), header)),
-                OperationAnswer::Delete { .. } => Response::ResponseDeleteRange(delete(Some(result), header)),
-                OperationAnswer::Transaction { succeeded, answers } => Response::ResponseTxn(TxnResponse {
-                    header: Some(ResponseHeader::default()),
-                    succeeded,
-                    responses: self.take(answers as usize),
-                }),
+                OperationAnswer::Delete { .. } => {
+                    Response::ResponseDeleteRange(delete(Some(result), header))
+                }
+                OperationAnswer::Transaction { succeeded, answers } => {
+                    Response::ResponseTxn(TxnResponse {
+                        header: Some(ResponseHeader::default()),
+                        succeeded,
+                        responses: self.take(answers as usize),
+                    })
+                }
                 // The store may gain operations that etcd's clients cannot request.
                 _ => continue,
             };
-            responses.push(ResponseOp { response: Some(response) });
+            responses.push(ResponseOp {
+                response: Some(response),
+            });
         }
         responses
     }

@@ -8,7 +8,9 @@ use std::collections::hash_map::Entry;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordination::internal::{Joined, KeyFormat, LocalState, Queue, QueueKey, QueueReader, WaitOutcome};
+use coordination::internal::{
+    Joined, KeyFormat, LocalState, Queue, QueueKey, QueueReader, WaitOutcome,
+};
 use coordination::{
     Command, Contents, Done, KeyValue, LeaseId, Put, RangeQuery, Revision, Selection, Transaction,
 };
@@ -55,12 +57,20 @@ impl QueueGuard {
     }
 
     fn update(&self, update: impl FnOnce(&mut Contender)) {
-        update(self.member.contenders().entry(self.key.clone()).or_default());
+        update(
+            self.member
+                .contenders()
+                .entry(self.key.clone())
+                .or_default(),
+        );
     }
 
     /// Puts the key with `lease` unless the key exists.
     async fn join(self, lease: LeaseId, value: Bytes) -> Result<Joined, Status> {
-        let response = self.member.transact(Joined::transaction(&self.key, value, lease)).await?;
+        let response = self
+            .member
+            .transact(Joined::transaction(&self.key, value, lease))
+            .await?;
         let joined = Joined::from_response(response);
         if joined.existing.is_none() {
             self.update(|contender| contender.created = contender.created.max(joined.revision));
@@ -72,21 +82,31 @@ impl QueueGuard {
 impl Drop for QueueGuard {
     fn drop(&mut self) {
         let mut contenders = self.member.contenders();
-        let Entry::Occupied(mut contender) = contenders.entry(self.key.clone()) else { return };
+        let Entry::Occupied(mut contender) = contenders.entry(self.key.clone()) else {
+            return;
+        };
         contender.get_mut().requests -= 1;
         if contender.get().requests > 0 {
             return;
         }
-        let Contender { created, served, .. } = contender.remove();
+        let Contender {
+            created, served, ..
+        } = contender.remove();
         // Keep the key if it has acquired the lock, or if no pending request created it.
         if created <= served {
             return;
         }
         // Delete as the server: the caller may have lost its permission since it joined.
         let (member, key) = (self.member.on_behalf_of(Caller::Server), self.key.clone());
-        let leave = QueueKey { key: key.clone(), created }.deletion();
+        let leave = QueueKey {
+            key: key.clone(),
+            created,
+        }
+        .deletion();
         // Proposed while `contenders` is locked, so the deletion is applied before the next request for this key.
-        let deletion = member.node().propose(member.command(Command::Transaction(leave)));
+        let deletion = member
+            .node()
+            .propose(member.command(Command::Transaction(leave)));
         drop(contenders);
         let retry = async move {
             let has_failed = match deletion.await {
@@ -112,7 +132,10 @@ impl QueueReader for Member {
 
     async fn read_local(&self, queue: &Queue) -> Result<LocalState, Status> {
         let contents = self.authorized_contents(&queue.range(), LOCAL).await?;
-        Ok(LocalState { contents, watches: self.watches().clone() })
+        Ok(LocalState {
+            contents,
+            watches: self.watches().clone(),
+        })
     }
 
     async fn run_query(&self, contents: Contents, query: RangeQuery) -> Result<Selection, Status> {
@@ -127,31 +150,59 @@ impl QueueReader for Member {
 
 impl Member {
     /// Joins the queue `name` and waits until this contender is first. A retry with the same lease keeps its position.
-    pub(crate) async fn contend(&self, name: &[u8], lease: i64, value: Bytes) -> Result<Holder, Status> {
-        let lease = if lease == 0 { self.grant().await? } else { LeaseId(lease) };
+    pub(crate) async fn contend(
+        &self,
+        name: &[u8],
+        lease: i64,
+        value: Bytes,
+    ) -> Result<Holder, Status> {
+        let lease = if lease == 0 {
+            self.grant().await?
+        } else {
+            LeaseId(lease)
+        };
         let queue = Queue::new(name);
         let key = queue.key(lease, KeyFormat::PerLease);
         let guard = QueueGuard::new(self.clone(), key.clone());
         // Spawned, so that it survives a cancelled request and finds out whether there is a key to delete.
-        let joining = tokio::spawn(QueueGuard::new(self.clone(), key.clone()).join(lease, value.clone()));
-        let joined = joining
-            .await
-            .map_err(|error| Status::internal(format!("the task that joins the queue failed: {error}")))?;
+        let joining =
+            tokio::spawn(QueueGuard::new(self.clone(), key.clone()).join(lease, value.clone()));
+        let joined = joining.await.map_err(|error| {
+            Status::internal(format!("the task that joins the queue failed: {error}"))
+        })?;
         let joined = joined?;
-        let own = QueueKey { key, created: joined.created() };
-        if joined.existing.is_some_and(|existing| existing.value != value) {
+        let own = QueueKey {
+            key,
+            created: joined.created(),
+        };
+        if joined
+            .existing
+            .is_some_and(|existing| existing.value != value)
+        {
             self.replace(&own, value, lease).await?;
         }
         let WaitOutcome::First(revision) = queue.wait_until_first(&own, self).await? else {
             return Err(Status::unknown("mutex: session is expired"));
         };
         guard.update(|contender| contender.served = own.created);
-        Ok(Holder { key: own.key, created: own.created, lease, joined: joined.revision, revision })
+        Ok(Holder {
+            key: own.key,
+            created: own.created,
+            lease,
+            joined: joined.revision,
+            revision,
+        })
     }
 
     /// Grants the lease of a contender that has named no lease.
     async fn grant(&self) -> Result<LeaseId, Status> {
-        match self.propose(Command::Grant { lease: None, ttl_seconds: LEASE_SECONDS }).await? {
+        match self
+            .propose(Command::Grant {
+                lease: None,
+                ttl_seconds: LEASE_SECONDS,
+            })
+            .await?
+        {
             Done::Granted { lease, .. } => Ok(lease),
             other => Err(unexpected_result(&other)),
         }
@@ -164,8 +215,9 @@ impl Member {
         value: Bytes,
         lease: LeaseId,
     ) -> Result<Option<Revision>, Status> {
-        let replace =
-            Transaction::new().when(own.condition()).then(Put::new(own.key.clone(), value).lease(lease));
+        let replace = Transaction::new()
+            .when(own.condition())
+            .then(Put::new(own.key.clone(), value).lease(lease));
         let replaced = self.transact(replace).await?;
         Ok(replaced.succeeded.then_some(replaced.revision))
     }
@@ -179,12 +231,21 @@ impl Member {
         let queue = Queue::new(name);
         let contents = self.authorized_contents(&queue.range(), level).await?;
         let found = self.search(contents, queue.holder_query()).await?;
-        Ok((found.pairs.first().map(|pair| (**pair).clone()), found.revision))
+        Ok((
+            found.pairs.first().map(|pair| (**pair).clone()),
+            found.revision,
+        ))
     }
 
     /// Waits for the next change in the queue `name`.
-    pub(crate) async fn wait_for_queue_change(&self, name: &[u8], after: Revision) -> Result<(), Status> {
-        let mut watch = self.watches().watch(Queue::new(name).range(), Some(after.next()));
+    pub(crate) async fn wait_for_queue_change(
+        &self,
+        name: &[u8],
+        after: Revision,
+    ) -> Result<(), Status> {
+        let mut watch = self
+            .watches()
+            .watch(Queue::new(name).range(), Some(after.next()));
         tokio::select! {
             status = self.interrupted() => Err(status),
             // An error means that changes were compacted, and the caller reads the queue again anyway.

@@ -26,32 +26,49 @@ use crate::wire::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResp
 impl Lock for Member {
     async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
         let LockRequest { name, lease } = request.into_inner();
-        let holder = self.contend(&name, lease, Bytes::new()).await.map_err(without_code)?;
+        let holder = self
+            .contend(&name, lease, Bytes::new())
+            .await
+            .map_err(without_code)?;
         Ok(with_fencing_token(
-            LockResponse { header: self.header(holder.revision), key: holder.key },
+            LockResponse {
+                header: self.header(holder.revision),
+                key: holder.key,
+            },
             holder.created,
         ))
     }
 
     /// Releases a lock. Succeeds even if the lock is no longer held.
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
+    async fn unlock(
+        &self,
+        request: Request<UnlockRequest>,
+    ) -> Result<Response<UnlockResponse>, Status> {
         let delete = Transaction::new().then(Delete::new(request.into_inner().key));
         let deleted = self.transact(delete).await.map_err(without_code)?;
-        Ok(Response::new(UnlockResponse { header: self.header(deleted.revision) }))
+        Ok(Response::new(UnlockResponse {
+            header: self.header(deleted.revision),
+        }))
     }
 }
 
 /// Adds the holder's fencing token to a response. The token is metadata, so clients can read it without changing etcd's messages.
 fn with_fencing_token<A>(response: A, created: Revision) -> Response<A> {
     let mut response = Response::new(response);
-    response.metadata_mut().insert("fencing-token", created.0.into());
+    response
+        .metadata_mut()
+        .insert("fencing-token", created.0.into());
     response
 }
 
 /// Replaces the status code by `Unknown`, as in etcd, where these services are clients of the other services and forward only the text.
 /// Keeps `Unavailable`, so that clients retry.
 fn without_code(status: Status) -> Status {
-    if status.code() == Code::Unavailable { status } else { Status::unknown(status.message()) }
+    if status.code() == Code::Unavailable {
+        status
+    } else {
+        Status::unknown(status.message())
+    }
 }
 
 fn missing_leader_field() -> Status {
@@ -64,7 +81,10 @@ fn no_leader() -> Status {
 
 /// Returns the key in the queue that a client names as its leadership.
 fn queue_key(leader: &LeaderKey) -> QueueKey {
-    QueueKey { key: leader.key.clone(), created: Revision(leader.rev.try_into().unwrap_or_default()) }
+    QueueKey {
+        key: leader.key.clone(),
+        created: Revision(leader.rev.try_into().unwrap_or_default()),
+    }
 }
 
 #[async_trait]
@@ -74,11 +94,22 @@ impl Election for Member {
         request: Request<CampaignRequest>,
     ) -> Result<Response<CampaignResponse>, Status> {
         let CampaignRequest { name, lease, value } = request.into_inner();
-        let holder = self.contend(&name, lease, value).await.map_err(without_code)?;
+        let holder = self
+            .contend(&name, lease, value)
+            .await
+            .map_err(without_code)?;
         let (rev, lease) = (to_i64(holder.created.0), holder.lease.0);
-        let leader = Some(LeaderKey { name, key: holder.key, rev, lease });
+        let leader = Some(LeaderKey {
+            name,
+            key: holder.key,
+            rev,
+            lease,
+        });
         Ok(with_fencing_token(
-            CampaignResponse { header: self.header(holder.joined), leader },
+            CampaignResponse {
+                header: self.header(holder.joined),
+                leader,
+            },
             holder.created,
         ))
     }
@@ -89,16 +120,29 @@ impl Election for Member {
     ) -> Result<Response<ProclaimResponse>, Status> {
         let ProclaimRequest { leader, value } = request.into_inner();
         let leader = leader.ok_or_else(missing_leader_field)?;
-        let replaced = self.replace(&queue_key(&leader), value, LeaseId(leader.lease)).await;
-        let revision =
-            replaced.map_err(without_code)?.ok_or_else(|| Status::unknown("election: not leader"))?;
-        Ok(Response::new(ProclaimResponse { header: self.header(revision) }))
+        let replaced = self
+            .replace(&queue_key(&leader), value, LeaseId(leader.lease))
+            .await;
+        let revision = replaced
+            .map_err(without_code)?
+            .ok_or_else(|| Status::unknown("election: not leader"))?;
+        Ok(Response::new(ProclaimResponse {
+            header: self.header(revision),
+        }))
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
-        let (leader, revision) = self.holder(&request.into_inner().name, ReadLevel::Linearizable).await?;
+    async fn leader(
+        &self,
+        request: Request<LeaderRequest>,
+    ) -> Result<Response<LeaderResponse>, Status> {
+        let (leader, revision) = self
+            .holder(&request.into_inner().name, ReadLevel::Linearizable)
+            .await?;
         let kv = Some(to_wire_pair(leader.ok_or_else(no_leader)?));
-        Ok(Response::new(LeaderResponse { header: self.header(revision), kv }))
+        Ok(Response::new(LeaderResponse {
+            header: self.header(revision),
+            kv,
+        }))
     }
 
     type ObserveStream = Pin<Box<dyn Stream<Item = Result<LeaderResponse, Status>> + Send>>;
@@ -115,7 +159,11 @@ impl Election for Member {
             async move {
                 loop {
                     // The first read is linearizable, so that the stream never starts with a deposed leader. Later reads follow the local state.
-                    let level = if after.is_none() { ReadLevel::Linearizable } else { LOCAL };
+                    let level = if after.is_none() {
+                        ReadLevel::Linearizable
+                    } else {
+                        LOCAL
+                    };
                     if let Some(after) = after {
                         member.wait_for_queue_change(&name, after).await?;
                     }
@@ -135,10 +183,18 @@ impl Election for Member {
         Ok(Response::new(Box::pin(leaders)))
     }
 
-    async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
+    async fn resign(
+        &self,
+        request: Request<ResignRequest>,
+    ) -> Result<Response<ResignResponse>, Status> {
         let leader = request.into_inner().leader;
         let leader = leader.ok_or_else(missing_leader_field)?;
-        let resigned = self.transact(queue_key(&leader).deletion()).await.map_err(without_code)?;
-        Ok(Response::new(ResignResponse { header: self.header(resigned.revision) }))
+        let resigned = self
+            .transact(queue_key(&leader).deletion())
+            .await
+            .map_err(without_code)?;
+        Ok(Response::new(ResignResponse {
+            header: self.header(resigned.revision),
+        }))
     }
 }

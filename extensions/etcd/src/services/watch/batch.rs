@@ -27,13 +27,21 @@ pub(super) struct ResponseBatch {
 
 impl From<WatchResponse> for ResponseBatch {
     fn from(fields: WatchResponse) -> Self {
-        Self { ids: [fields.watch_id].into(), fields, ..Self::default() }
+        Self {
+            ids: [fields.watch_id].into(),
+            fields,
+            ..Self::default()
+        }
     }
 }
 
 fn content_bytes(event: &Event) -> usize {
-    let before = event.before.as_ref().map_or(0, |before| KeyValueEncoder::new(before, true).bytes(PREV_KV));
-    usize::from(event.is_delete) * DELETE.len() + KeyValueEncoder::new(&event.now, true).bytes(KV) + before
+    let before = event.before.as_ref().map_or(0, |before| {
+        KeyValueEncoder::new(before, true).bytes(PREV_KV)
+    });
+    usize::from(event.is_delete) * DELETE.len()
+        + KeyValueEncoder::new(&event.now, true).bytes(KV)
+        + before
 }
 
 /// Returns the number of bytes that an event adds to a message.

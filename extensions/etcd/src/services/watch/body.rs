@@ -52,7 +52,11 @@ impl WatchBody {
 
     /// Encodes everything that is ready, up to the size of a chunk.
     fn next_chunk(&mut self, cx: &mut Context<'_>) -> Vec<u8> {
-        let mut chunk = Vec::with_capacity(if self.unsent.len() > 0 { 2 * CHUNK_BYTES } else { 0 });
+        let mut chunk = Vec::with_capacity(if self.unsent.len() > 0 {
+            2 * CHUNK_BYTES
+        } else {
+            0
+        });
         while chunk.len() < CHUNK_BYTES && self.unsent_bytes.len() < UNCOPIED_BYTES_MIN {
             if let Some(event) = self.unsent.next() {
                 encode_event(&event, &mut chunk);
@@ -62,11 +66,16 @@ impl WatchBody {
             let begun = if let Some(&id) = self.batch.ids.get(self.messages_started) {
                 self.begin_message(id, &mut chunk)
             } else {
-                let Some(Poll::Ready(batch)) = self.stream.as_mut().map(|stream| stream.poll_next_unpin(cx))
+                let Some(Poll::Ready(batch)) = self
+                    .stream
+                    .as_mut()
+                    .map(|stream| stream.poll_next_unpin(cx))
                 else {
                     break;
                 };
-                batch.unwrap_or_else(|| Err(Status::ok(""))).map(|batch| self.begin_batch(batch))
+                batch
+                    .unwrap_or_else(|| Err(Status::ok("")))
+                    .map(|batch| self.begin_batch(batch))
             };
             if let Err(status) = begun {
                 (self.stream, self.end) = (None, Some(status));
@@ -79,7 +88,9 @@ impl WatchBody {
     fn begin_batch(&mut self, mut batch: ResponseBatch) {
         if batch.ids.len() > 1 && batch.events_bytes <= SHARED_BYTES_MAX {
             let mut shared = Vec::with_capacity(batch.events_bytes as usize);
-            mem::take(&mut batch.events).iter().for_each(|event| encode_event(event, &mut shared));
+            mem::take(&mut batch.events)
+                .iter()
+                .for_each(|event| encode_event(event, &mut shared));
             self.shared = shared.into();
         }
         (self.batch, self.messages_started) = (batch, 0);
@@ -92,7 +103,10 @@ impl WatchBody {
         framing::begin_message(&batch.fields, batch.events_bytes, chunk)?;
         // The last message takes the events, and earlier messages clone them.
         (self.unsent, self.unsent_bytes) = if self.messages_started == batch.ids.len() {
-            (mem::take(&mut batch.events).into_iter(), mem::take(&mut self.shared))
+            (
+                mem::take(&mut batch.events).into_iter(),
+                mem::take(&mut self.shared),
+            )
         } else {
             (batch.events.clone().into_iter(), self.shared.clone())
         };
@@ -104,7 +118,10 @@ impl Body for WatchBody {
     type Data = Bytes;
     type Error = Status;
 
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         let this = self.get_mut();
         if this.unsent_bytes.len() >= UNCOPIED_BYTES_MIN {
             return Poll::Ready(Some(Ok(Frame::data(mem::take(&mut this.unsent_bytes)))));

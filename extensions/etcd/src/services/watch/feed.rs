@@ -51,7 +51,11 @@ impl WatchOptions {
     fn filter(&self, mut events: Vec<Event>) -> Vec<Event> {
         events.retain_mut(|event| {
             event.before.take_if(|_| !self.includes_previous);
-            if event.is_delete { !self.omits_deletes } else { !self.omits_puts }
+            if event.is_delete {
+                !self.omits_deletes
+            } else {
+                !self.omits_puts
+            }
         });
         events
     }
@@ -83,7 +87,12 @@ impl Feed {
     pub(super) fn new(id: FeedId, options: &WatchOptions, watch: Watch) -> (Self, FeedHandle) {
         let ((cancelled, canceller), watch) = (abortable(pending()), Arc::new(Mutex::new(watch)));
         (
-            Self { id, options: options.clone(), watch: watch.clone(), cancelled },
+            Self {
+                id,
+                options: options.clone(),
+                watch: watch.clone(),
+                cancelled,
+            },
             FeedHandle { watch, canceller },
         )
     }
@@ -121,7 +130,10 @@ impl Stream for Feed {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                FeedUpdate::Changes(revision, split_into_responses(events, this.options.accepts_fragments))
+                FeedUpdate::Changes(
+                    revision,
+                    split_into_responses(events, this.options.accepts_fragments),
+                )
             }
             Err(Refusal::Compacted { compacted, .. }) => FeedUpdate::Compacted(compacted),
             Err(_) => return Poll::Ready(None),
@@ -132,13 +144,20 @@ impl Stream for Feed {
 
 /// Splits events into responses of bounded size. The events of a revision stay together, unless the client accepts fragments.
 fn split_into_responses(events: Vec<Event>, accepts_fragments: bool) -> Vec<ResponseBatch> {
-    let mut last = ResponseBatch { events: Vec::with_capacity(events.len()), ..ResponseBatch::default() };
+    let mut last = ResponseBatch {
+        events: Vec::with_capacity(events.len()),
+        ..ResponseBatch::default()
+    };
     let mut responses = Vec::new();
     for event in events {
         let bytes = event_bytes(&event);
         if let Some(before) = last.events.last() {
             let is_same_revision = before.now.mod_revision == event.now.mod_revision;
-            let bytes_max = if is_same_revision { FRAGMENT_BYTES_MAX } else { RESPONSE_BYTES };
+            let bytes_max = if is_same_revision {
+                FRAGMENT_BYTES_MAX
+            } else {
+                RESPONSE_BYTES
+            };
             if last.events_bytes + bytes > bytes_max && (accepts_fragments || !is_same_revision) {
                 last.fields.fragment = is_same_revision;
                 responses.push(std::mem::take(&mut last));
@@ -159,26 +178,59 @@ mod tests {
 
     fn event(revision: u64, bytes: u64) -> Event {
         let value = vec![0; bytes as usize].into();
-        let now = KeyValue { mod_revision: Revision(revision), value, ..KeyValue::default() };
-        Event { now: now.into(), before: None, is_delete: false }
+        let now = KeyValue {
+            mod_revision: Revision(revision),
+            value,
+            ..KeyValue::default()
+        };
+        Event {
+            now: now.into(),
+            before: None,
+            is_delete: false,
+        }
     }
 
     /// Returns the revisions of the events in each response, and its `fragment` flag.
     fn shape(responses: Vec<ResponseBatch>) -> Vec<(Vec<u64>, bool)> {
-        let revisions =
-            |response: &ResponseBatch| response.events.iter().map(|event| event.now.mod_revision.0).collect();
-        responses.iter().map(|response| (revisions(response), response.fields.fragment)).collect()
+        let revisions = |response: &ResponseBatch| {
+            response
+                .events
+                .iter()
+                .map(|event| event.now.mod_revision.0)
+                .collect()
+        };
+        responses
+            .iter()
+            .map(|response| (revisions(response), response.fields.fragment))
+            .collect()
     }
 
     #[test]
     fn revision_is_split_only_if_client_accepts_fragments() {
         let half = FRAGMENT_BYTES_MAX / 2;
-        let events = || vec![event(2, 10), event(3, half), event(3, half), event(3, half), event(4, 10)];
+        let events = || {
+            vec![
+                event(2, 10),
+                event(3, half),
+                event(3, half),
+                event(3, half),
+                event(4, 10),
+            ]
+        };
         let whole = [(vec![2], false), (vec![3, 3, 3], false), (vec![4], false)];
         assert_eq!(shape(split_into_responses(events(), false)), whole);
-        let parts = [(vec![2], false), (vec![3], true), (vec![3], true), (vec![3], false), (vec![4], false)];
+        let parts = [
+            (vec![2], false),
+            (vec![3], true),
+            (vec![3], true),
+            (vec![3], false),
+            (vec![4], false),
+        ];
         assert_eq!(shape(split_into_responses(events(), true)), parts);
         let small = vec![event(2, 10), event(2, 10), event(3, 10)];
-        assert_eq!(shape(split_into_responses(small, true)), [(vec![2, 2, 3], false)]);
+        assert_eq!(
+            shape(split_into_responses(small, true)),
+            [(vec![2, 2, 3], false)]
+        );
     }
 }

@@ -56,7 +56,11 @@ pub(super) struct WatchStream {
 }
 
 impl WatchStream {
-    pub(super) fn new(member: Member, requests: Streaming<WatchRequest>, needs_leader: bool) -> Self {
+    pub(super) fn new(
+        member: Member,
+        requests: Streaming<WatchRequest>,
+        needs_leader: bool,
+    ) -> Self {
         let mut availability = member.availability();
         let end = async move {
             let is_over = |now: &Availability| {
@@ -90,10 +94,17 @@ impl WatchStream {
             Some(RequestUnion::CreateRequest(request)) => {
                 // A watcher without a start revision starts after the revision in this header.
                 let header = self.member.header_now();
-                let response = WatchResponse { header, created: true, ..WatchResponse::default() };
+                let response = WatchResponse {
+                    header,
+                    created: true,
+                    ..WatchResponse::default()
+                };
                 let created = self.create(&request, header.map_or(0, |now| now.revision));
                 let response = match created {
-                    Ok(watch_id) => WatchResponse { watch_id, ..response },
+                    Ok(watch_id) => WatchResponse {
+                        watch_id,
+                        ..response
+                    },
                     Err(reason) => WatchResponse {
                         watch_id: NO_WATCHER,
                         canceled: true,
@@ -113,15 +124,26 @@ impl WatchStream {
     fn cancel(&mut self, watch_id: i64) {
         if self.watchers.remove(watch_id) {
             let header = self.member.header_now();
-            let response = WatchResponse { header, watch_id, canceled: true, ..WatchResponse::default() };
+            let response = WatchResponse {
+                header,
+                watch_id,
+                canceled: true,
+                ..WatchResponse::default()
+            };
             self.responses.push_back(response.into());
         }
     }
 
     /// Cancels the watchers whose keys the caller may no longer read.
     fn cancel_forbidden(&mut self, accounts: &Accounts) {
-        let refusal = |(id, range)| Some((id, accounts.check_read(self.member.caller(), range).err()?));
-        for (watch_id, refusal) in self.watchers.ranges().filter_map(refusal).collect::<Vec<_>>() {
+        let refusal =
+            |(id, range)| Some((id, accounts.check_read(self.member.caller(), range).err()?));
+        for (watch_id, refusal) in self
+            .watchers
+            .ranges()
+            .filter_map(refusal)
+            .collect::<Vec<_>>()
+        {
             self.watchers.remove(watch_id);
             self.responses.push_back(ResponseBatch::from(WatchResponse {
                 header: self.member.header_now(),
@@ -140,12 +162,17 @@ impl WatchStream {
     fn create(&mut self, request: &WatchCreateRequest, now: i64) -> Result<i64, String> {
         // Copy the keys: they are slices of the receive buffer, which would otherwise live as long as the watcher.
         let [key, end] = [&request.key, &request.range_end].map(|key| Bytes::copy_from_slice(key));
-        let permit = self.member.reserve_watcher_bytes(WATCHER_BYTES + key.len() + end.len());
+        let permit = self
+            .member
+            .reserve_watcher_bytes(WATCHER_BYTES + key.len() + end.len());
         let permit = permit.ok_or_else(|| to_cancel_reason(&too_many_requests()))?;
         let key = if key.is_empty() { SMALLEST_KEY } else { key };
         let range = key_range(key, end).ok().filter(|range| !range.is_empty());
         let range = range.ok_or("mvcc: watcher range is empty")?;
-        let is_permitted = self.member.accounts().check_read(self.member.caller(), &range);
+        let is_permitted = self
+            .member
+            .accounts()
+            .check_read(self.member.caller(), &range);
         is_permitted.map_err(|refusal| to_cancel_reason(&from_account_refusal(refusal)))?;
         let first = match u64::try_from(request.start_revision) {
             Ok(0) => now.cast_unsigned() + 1,
@@ -167,7 +194,10 @@ impl WatchStream {
             permit,
         );
         if request.progress_notify && self.progress_timer.is_none() {
-            self.progress_timer = Some(interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL));
+            self.progress_timer = Some(interval_at(
+                Instant::now() + PROGRESS_INTERVAL,
+                PROGRESS_INTERVAL,
+            ));
         }
         Ok(id)
     }
@@ -213,7 +243,14 @@ impl WatchStream {
 
     fn queue_progress(&mut self, watch_id: i64, revision: Revision) {
         let header = self.member.header(revision);
-        self.responses.push_back(WatchResponse { header, watch_id, ..WatchResponse::default() }.into());
+        self.responses.push_back(
+            WatchResponse {
+                header,
+                watch_id,
+                ..WatchResponse::default()
+            }
+            .into(),
+        );
     }
 }
 
@@ -222,7 +259,9 @@ impl Stream for WatchStream {
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let this = self.get_mut();
-        let Some(end) = &mut this.end else { return Poll::Ready(None) };
+        let Some(end) = &mut this.end else {
+            return Poll::Ready(None);
+        };
         if let Poll::Ready(status) = end.as_mut().poll(cx) {
             this.end = None;
             return Poll::Ready(Some(Err(status)));
@@ -249,7 +288,9 @@ impl Stream for WatchStream {
                     Poll::Pending => {}
                 }
             }
-            let update = this.watchers.poll_next(&mut this.waker.context(cx, this.watchers.len()));
+            let update = this
+                .watchers
+                .poll_next(&mut this.waker.context(cx, this.watchers.len()));
             // Check permissions after polling the feeds, so that a client never sees an event that follows a revocation.
             while let Poll::Ready(Some(accounts)) = this.accounts.poll_next_unpin(cx) {
                 this.cancel_forbidden(&accounts);
@@ -261,7 +302,11 @@ impl Stream for WatchStream {
             if this.progress_requested {
                 this.respond_to_progress_request();
             }
-            if this.progress_timer.as_mut().is_some_and(|interval| interval.poll_tick(cx).is_ready()) {
+            if this
+                .progress_timer
+                .as_mut()
+                .is_some_and(|interval| interval.poll_tick(cx).is_ready())
+            {
                 this.notify_idle_watchers();
                 continue;
             }

@@ -64,31 +64,53 @@ impl Watchers {
         permit: OwnedSemaphorePermit,
     ) {
         let is_at_first = |group: &Group| group.feed.progress() == Some(first.prev());
-        let joined =
-            self.joinable.get(&options).filter(|feed| self.groups.get(feed).is_some_and(is_at_first));
-        let feed = joined.copied().unwrap_or_else(|| self.begin_feed(options, first, watches));
-        self.groups.entry(feed).and_modify(|group| group.ids.extend([id]));
+        let joined = self
+            .joinable
+            .get(&options)
+            .filter(|feed| self.groups.get(feed).is_some_and(is_at_first));
+        let feed = joined
+            .copied()
+            .unwrap_or_else(|| self.begin_feed(options, first, watches));
+        self.groups
+            .entry(feed)
+            .and_modify(|group| group.ids.extend([id]));
         self.by_id.insert(id, (feed, permit));
     }
 
     fn begin_feed(&mut self, options: WatchOptions, first: Revision, watches: &Watches) -> FeedId {
         let id = self.next_feed;
         self.next_feed += 1;
-        let (feed, handle) = Feed::new(id, &options, watches.watch(options.range.clone(), Some(first)));
+        let (feed, handle) = Feed::new(
+            id,
+            &options,
+            watches.watch(options.range.clone(), Some(first)),
+        );
         self.feeds.push(feed);
         // Fragmenting watchers are not coalesced, because clients expect the fragments for a watcher consecutively.
         if !options.accepts_fragments {
             self.joinable.insert(options.clone(), id);
         }
-        self.groups.insert(id, Group { options, feed: handle, ids: BTreeSet::new(), is_idle: false });
+        self.groups.insert(
+            id,
+            Group {
+                options,
+                feed: handle,
+                ids: BTreeSet::new(),
+                is_idle: false,
+            },
+        );
         id
     }
 
     /// Removes a watcher. Returns false if it did not exist.
     pub(super) fn remove(&mut self, id: i64) -> bool {
-        let Some((feed, _)) = self.by_id.remove(&id) else { return false };
-        let is_last =
-            self.groups.get_mut(&feed).is_some_and(|group| group.ids.remove(&id) && group.ids.is_empty());
+        let Some((feed, _)) = self.by_id.remove(&id) else {
+            return false;
+        };
+        let is_last = self
+            .groups
+            .get_mut(&feed)
+            .is_some_and(|group| group.ids.remove(&id) && group.ids.is_empty());
         if is_last
             && let Some(Group { options, .. }) = self.groups.remove(&feed)
             && self.joinable.get(&options) == Some(&feed)
@@ -100,31 +122,48 @@ impl Watchers {
 
     /// Returns the ID and the key range of each watcher.
     pub(super) fn ranges(&self) -> impl Iterator<Item = (i64, &KeyRange)> {
-        self.by_id.iter().filter_map(|(id, (feed, _))| Some((*id, &self.groups.get(feed)?.options.range)))
+        self.by_id
+            .iter()
+            .filter_map(|(id, (feed, _))| Some((*id, &self.groups.get(feed)?.options.range)))
     }
 
     /// Polls for the next update of any feed.
     pub(super) fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<(FeedId, FeedUpdate)> {
         // Without feeds no waker is needed: only a client request can add a feed.
-        let Some((feed, update)) = ready!(self.feeds.poll_next_unpin(cx)) else { return Poll::Pending };
-        self.groups.entry(feed).and_modify(|group| group.is_idle = false);
+        let Some((feed, update)) = ready!(self.feeds.poll_next_unpin(cx)) else {
+            return Poll::Pending;
+        };
+        self.groups
+            .entry(feed)
+            .and_modify(|group| group.is_idle = false);
         Poll::Ready((feed, update))
     }
 
     /// Returns the IDs of a feed's remaining watchers.
     pub(super) fn ids_of(&self, feed: FeedId) -> Vec<i64> {
-        self.groups.get(&feed).map(|group| group.ids.iter().copied().collect()).unwrap_or_default()
+        self.groups
+            .get(&feed)
+            .map(|group| group.ids.iter().copied().collect())
+            .unwrap_or_default()
     }
 
     /// Returns the revision up to which all watchers have received all events. `None` without watchers, or while events are pending.
     pub(super) fn progress(&self) -> Option<Revision> {
-        self.groups.values().map(|group| group.feed.progress()).min().flatten()
+        self.groups
+            .values()
+            .map(|group| group.feed.progress())
+            .min()
+            .flatten()
     }
 
     /// Returns the ID and progress of each watcher that requested progress notifications and had no events since the last call.
     pub(super) fn take_idle(&mut self) -> Vec<(i64, Revision)> {
         let mut idle = Vec::new();
-        for group in self.groups.values_mut().filter(|group| group.options.progress_notify) {
+        for group in self
+            .groups
+            .values_mut()
+            .filter(|group| group.options.progress_notify)
+        {
             if std::mem::replace(&mut group.is_idle, true)
                 && let Some(revision) = group.feed.progress()
             {
@@ -159,17 +198,28 @@ mod tests {
         fn watch(&mut self, id: i64, first: u64, request: &WatchCreateRequest) {
             let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
             let options = WatchOptions::new(KeyRange::key("a"), request);
-            self.watchers.add(id, options, Revision(first), &self.store.watches(), permit);
+            self.watchers
+                .add(id, options, Revision(first), &self.store.watches(), permit);
         }
 
         fn put(&mut self) {
-            let at = ApplyContext { index: Index(1), offset: 0, time: LogTime::ZERO };
-            self.store.apply(at, Command::Transaction(Transaction::new().then(Put::new("a", "1")))).unwrap();
+            let at = ApplyContext {
+                index: Index(1),
+                offset: 0,
+                time: LogTime::ZERO,
+            };
+            self.store
+                .apply(
+                    at,
+                    Command::Transaction(Transaction::new().then(Put::new("a", "1"))),
+                )
+                .unwrap();
         }
 
         /// Returns the watchers and the event revisions of each pending update.
         fn pending_updates(&mut self) -> BTreeSet<(Vec<i64>, Vec<u64>)> {
-            let (mut pending_updates, mut cx) = (BTreeSet::new(), Context::from_waker(noop_waker_ref()));
+            let (mut pending_updates, mut cx) =
+                (BTreeSet::new(), Context::from_waker(noop_waker_ref()));
             while let Poll::Ready((feed, FeedUpdate::Changes(_, responses))) =
                 self.watchers.poll_next(&mut cx)
             {
@@ -188,22 +238,41 @@ mod tests {
         let (mut stream, plain) = (Stream::default(), WatchCreateRequest::default());
         stream.watch(1, 2, &plain);
         stream.watch(2, 2, &plain);
-        stream.watch(3, 2, &WatchCreateRequest { prev_kv: true, ..plain.clone() });
+        stream.watch(
+            3,
+            2,
+            &WatchCreateRequest {
+                prev_kv: true,
+                ..plain.clone()
+            },
+        );
         stream.put();
         // The feed of watchers 1 and 2 has not delivered revision 2 yet, so watcher 4 cannot join it.
         stream.watch(4, 3, &plain);
         stream.put();
         assert_eq!(
             stream.pending_updates(),
-            [(vec![1, 2], vec![2, 3]), (vec![3], vec![2, 3]), (vec![4], vec![3])].into()
+            [
+                (vec![1, 2], vec![2, 3]),
+                (vec![3], vec![2, 3]),
+                (vec![4], vec![3])
+            ]
+            .into()
         );
         stream.watch(5, 4, &plain);
         stream.watch(6, 3, &plain);
-        assert!([1, 3].map(|id| stream.watchers.remove(id)) == [true; 2] && !stream.watchers.remove(1));
+        assert!(
+            [1, 3].map(|id| stream.watchers.remove(id)) == [true; 2] && !stream.watchers.remove(1)
+        );
         stream.put();
         assert_eq!(
             stream.pending_updates(),
-            [(vec![2], vec![4]), (vec![4, 5], vec![4]), (vec![6], vec![3, 4])].into()
+            [
+                (vec![2], vec![4]),
+                (vec![4, 5], vec![4]),
+                (vec![6], vec![3, 4])
+            ]
+            .into()
         );
     }
 
@@ -216,7 +285,12 @@ mod tests {
         assert_eq!([1, 2].map(|id| stream.watchers.remove(id)), [true; 2]);
         stream.put();
         assert!(stream.pending_updates().is_empty());
-        let Watchers { feeds, groups, joinable, .. } = stream.watchers;
+        let Watchers {
+            feeds,
+            groups,
+            joinable,
+            ..
+        } = stream.watchers;
         assert!(feeds.is_empty() && groups.is_empty() && joinable.is_empty());
     }
 }

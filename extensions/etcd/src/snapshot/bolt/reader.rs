@@ -9,7 +9,8 @@ use std::mem;
 use bytes::Buf;
 
 use super::{
-    BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META_BYTES, VERSION, checksum,
+    BRANCH, BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, IS_BUCKET, LEAF, MAGIC, META_BYTES, VERSION,
+    checksum,
 };
 use crate::snapshot::{damaged, not_a_snapshot, truncated};
 
@@ -37,7 +38,11 @@ struct Meta {
 /// An element of a branch or leaf page.
 enum Element<'a> {
     Child(u64),
-    Entry { flags: u32, key: &'a [u8], value: &'a [u8] },
+    Entry {
+        flags: u32,
+        key: &'a [u8],
+        value: &'a [u8],
+    },
 }
 
 impl<F: Read + Seek> Reader<F> {
@@ -46,12 +51,21 @@ impl<F: Read + Seek> Reader<F> {
         let first = Meta::read(&mut file, 0, file_bytes)?;
         // bbolt accepts a file with a single valid meta page. That page may be the older, which would roll revisions back unnoticed.
         let second = Meta::read(&mut file, first.page_bytes, file_bytes)?;
-        let meta = if second.transaction > first.transaction { second } else { first };
+        let meta = if second.transaction > first.transaction {
+            second
+        } else {
+            first
+        };
         if meta.pages > file_bytes / meta.page_bytes {
             return Err(truncated());
         }
         let is_read = vec![false; usize::try_from(meta.pages).map_err(io::Error::other)?];
-        let mut reader = Self { file, page_bytes: meta.page_bytes, is_read, buckets: BTreeMap::new() };
+        let mut reader = Self {
+            file,
+            page_bytes: meta.page_bytes,
+            is_read,
+            buckets: BTreeMap::new(),
+        };
         let (root, mut buckets) = (reader.page(meta.root)?, BTreeMap::new());
         reader.walk(root, IS_BUCKET, |name, bucket| {
             buckets.insert(name.to_vec(), bucket.to_vec());
@@ -71,7 +85,9 @@ impl<F: Read + Seek> Reader<F> {
         name: &str,
         each: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        let Some(bucket) = self.buckets.remove(name.as_bytes()) else { return Ok(()) };
+        let Some(bucket) = self.buckets.remove(name.as_bytes()) else {
+            return Ok(());
+        };
         let (mut header, inline) = bucket
             .split_at_checked(BUCKET_BYTES)
             .ok_or_else(|| damaged(format!("bucket {name} has no root")))?;
@@ -92,10 +108,14 @@ impl<F: Read + Seek> Reader<F> {
         let (mut unvisited, mut last_key) = (Vec::new(), Vec::new());
         loop {
             let siblings = unvisited.len();
-            for element in elements(&page).ok_or_else(|| damaged("a page is not a valid branch or leaf"))? {
+            for element in
+                elements(&page).ok_or_else(|| damaged("a page is not a valid branch or leaf"))?
+            {
                 match element {
                     Element::Child(id) => unvisited.push(id),
-                    Element::Entry { flags, .. } if flags != expected => return Err(not_a_snapshot()),
+                    Element::Entry { flags, .. } if flags != expected => {
+                        return Err(not_a_snapshot());
+                    }
                     Element::Entry { key, .. } if key <= last_key.as_slice() => {
                         return Err(damaged("its keys are out of order"));
                     }
@@ -106,7 +126,9 @@ impl<F: Read + Seek> Reader<F> {
                 }
             }
             unvisited[siblings..].reverse();
-            let Some(next) = unvisited.pop() else { return Ok(()) };
+            let Some(next) = unvisited.pop() else {
+                return Ok(());
+            };
             page = self.page(next)?;
         }
     }
@@ -123,14 +145,19 @@ impl<F: Read + Seek> Reader<F> {
         let overflow = u64::from((&page[HEADER_BYTES - 4..]).get_u32_le());
         (1..=overflow).try_for_each(|offset| self.mark_read(id + offset))?;
         let first = page.len();
-        page.resize(usize::try_from((1 + overflow) * self.page_bytes).map_err(io::Error::other)?, 0);
+        page.resize(
+            usize::try_from((1 + overflow) * self.page_bytes).map_err(io::Error::other)?,
+            0,
+        );
         self.file.read_exact(&mut page[first..])?;
         Ok(page)
     }
 
     /// Marks a page as read. Rejects a page that is outside the file or was already read, which prevents cycles.
     fn mark_read(&mut self, id: u64) -> io::Result<()> {
-        let is_read = usize::try_from(id).ok().and_then(|id| self.is_read.get_mut(id));
+        let is_read = usize::try_from(id)
+            .ok()
+            .and_then(|id| self.is_read.get_mut(id));
         match is_read.map(|is_read| mem::replace(is_read, true)) {
             None => Err(damaged(format!("page {id} is beyond the end of the file"))),
             Some(true) => Err(damaged(format!("page {id} is used twice"))),
@@ -143,7 +170,11 @@ impl Meta {
     fn read(file: &mut (impl Read + Seek), at: u64, file_bytes: u64) -> io::Result<Self> {
         let mut page = [0; HEADER_BYTES + META_BYTES + 8];
         if at + page.len() as u64 > file_bytes {
-            return Err(if at == 0 { not_a_snapshot() } else { truncated() });
+            return Err(if at == 0 {
+                not_a_snapshot()
+            } else {
+                truncated()
+            });
         }
         file.seek(SeekFrom::Start(at))?;
         file.read_exact(&mut page)?;
@@ -158,7 +189,12 @@ impl Meta {
         if !is_valid || !(PAGE_BYTES_MIN..=PAGE_BYTES_MAX).contains(&page_bytes) {
             return Err(damaged(format!("the meta page at byte {at} is wrong")));
         }
-        Ok(Self { page_bytes, root, pages, transaction })
+        Ok(Self {
+            page_bytes,
+            root,
+            pages,
+            transaction,
+        })
     }
 }
 

@@ -29,7 +29,10 @@ impl Bucket {
         name: &'static str,
         entries: impl Iterator<Item = (Bytes, Bytes)> + Send + 'static,
     ) -> Self {
-        Self { name, entries: Box::new(entries) }
+        Self {
+            name,
+            entries: Box::new(entries),
+        }
     }
 }
 
@@ -52,7 +55,10 @@ impl Writer {
         while counting.step() {}
         let pages = counting.pages.next;
         let header = encode_header_pages(counting.pages.last, pages);
-        Self { file_bytes: pages * PAGE_BYTES as u64, ..Self::with_output(buckets(), Some(header)) }
+        Self {
+            file_bytes: pages * PAGE_BYTES as u64,
+            ..Self::with_output(buckets(), Some(header))
+        }
     }
 
     fn with_output(mut buckets: Vec<Bucket>, unsent: Option<Vec<u8>>) -> Self {
@@ -60,8 +66,15 @@ impl Writer {
         Self {
             buckets: buckets.into(),
             tree: Tree::default(),
-            root_tree: Some(Tree { flags: IS_BUCKET, ..Tree::default() }),
-            pages: Pages { next: FREE_LIST_PAGE + 1, last: FREE_LIST_PAGE, unsent },
+            root_tree: Some(Tree {
+                flags: IS_BUCKET,
+                ..Tree::default()
+            }),
+            pages: Pages {
+                next: FREE_LIST_PAGE + 1,
+                last: FREE_LIST_PAGE,
+                unsent,
+            },
             file_bytes: 0,
         }
     }
@@ -73,23 +86,51 @@ impl Writer {
 
     /// Returns the next pages: at least `bytes_min` bytes, unless the file ends first.
     pub(in crate::snapshot) fn chunk(&mut self, bytes_min: usize) -> Vec<u8> {
-        while self.pages.unsent.as_ref().is_some_and(|unsent| unsent.len() < bytes_min) && self.step() {}
-        self.pages.unsent.as_mut().map(mem::take).unwrap_or_default()
+        while self
+            .pages
+            .unsent
+            .as_ref()
+            .is_some_and(|unsent| unsent.len() < bytes_min)
+            && self.step()
+        {}
+        self.pages
+            .unsent
+            .as_mut()
+            .map(mem::take)
+            .unwrap_or_default()
     }
 
     /// Adds an entry or finishes a tree. Returns false if nothing was left to do.
     fn step(&mut self) -> bool {
-        let Some(mut root_tree) = self.root_tree.take() else { return false };
+        let Some(mut root_tree) = self.root_tree.take() else {
+            return false;
+        };
         let Some(bucket) = self.buckets.front_mut() else {
             root_tree.finish(&mut self.pages);
             return true;
         };
         if let Some((key, value)) = bucket.entries.next() {
-            self.tree.add(0, Element { key, value, child: 0 }, &mut self.pages);
+            self.tree.add(
+                0,
+                Element {
+                    key,
+                    value,
+                    child: 0,
+                },
+                &mut self.pages,
+            );
         } else {
             let root = mem::take(&mut self.tree).finish(&mut self.pages);
             let value = [root.to_le_bytes(), [0; 8]].concat().into();
-            root_tree.add(0, Element { key: bucket.name.into(), value, child: 0 }, &mut self.pages);
+            root_tree.add(
+                0,
+                Element {
+                    key: bucket.name.into(),
+                    value,
+                    child: 0,
+                },
+                &mut self.pages,
+            );
             self.buckets.pop_front();
         }
         self.root_tree = Some(root_tree);
@@ -136,7 +177,9 @@ impl Tree {
         level.bytes += element.bytes();
         level.elements.push(element);
         if is_full && level.elements.len() >= 2 * ELEMENTS_MIN {
-            let rest = level.elements.split_off(level.elements.len() - ELEMENTS_MIN);
+            let rest = level
+                .elements
+                .split_off(level.elements.len() - ELEMENTS_MIN);
             level.bytes = rest.iter().map(Element::bytes).sum();
             let full = mem::replace(&mut level.elements, rest);
             self.write_child(height, &full, pages);
@@ -145,8 +188,19 @@ impl Tree {
 
     fn write_child(&mut self, height: usize, elements: &[Element], pages: &mut Pages) {
         let child = pages.write(height, self.flags, elements);
-        let key = elements.first().map(|first| first.key.clone()).unwrap_or_default();
-        self.add(height + 1, Element { key, value: Bytes::new(), child }, pages);
+        let key = elements
+            .first()
+            .map(|first| first.key.clone())
+            .unwrap_or_default();
+        self.add(
+            height + 1,
+            Element {
+                key,
+                value: Bytes::new(),
+                child,
+            },
+            pages,
+        );
     }
 
     /// Writes the remaining elements, and returns the ID of the root page.
@@ -157,7 +211,11 @@ impl Tree {
             self.write_child(height, &rest, pages);
             height += 1;
         }
-        pages.write(height, self.flags, &self.levels.pop().unwrap_or_default().elements)
+        pages.write(
+            height,
+            self.flags,
+            &self.levels.pop().unwrap_or_default().elements,
+        )
     }
 }
 
@@ -173,12 +231,21 @@ struct Pages {
 impl Pages {
     /// Writes a leaf (`height` 0) or a branch, and returns its page ID.
     fn write(&mut self, height: usize, flags: u32, elements: &[Element]) -> u64 {
-        let count = (HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>()).div_ceil(PAGE_BYTES);
+        let count = (HEADER_BYTES + elements.iter().map(Element::bytes).sum::<usize>())
+            .div_ceil(PAGE_BYTES);
         self.last = self.next;
         self.next += count as u64;
-        let Some(out) = &mut self.unsent else { return self.last };
+        let Some(out) = &mut self.unsent else {
+            return self.last;
+        };
         let end = out.len() + count * PAGE_BYTES;
-        put_header(out, self.last, if height == 0 { LEAF } else { BRANCH }, elements.len(), count - 1);
+        put_header(
+            out,
+            self.last,
+            if height == 0 { LEAF } else { BRANCH },
+            elements.len(),
+            count - 1,
+        );
         let mut offset = elements.len() * ELEMENT_BYTES;
         for Element { key, value, child } in elements {
             if height == 0 {
@@ -214,9 +281,13 @@ fn encode_header_pages(root: u64, pages: u64) -> Vec<u8> {
     for id in 0..FREE_LIST_PAGE {
         put_header(&mut out, id, META, 0, 0);
         let meta = out.len();
-        [MAGIC, VERSION, PAGE_BYTES as u32, 0].into_iter().for_each(|number| out.put_u32_le(number));
+        [MAGIC, VERSION, PAGE_BYTES as u32, 0]
+            .into_iter()
+            .for_each(|number| out.put_u32_le(number));
         // bbolt expects transaction N in meta page N % 2.
-        [root, 0, FREE_LIST_PAGE, pages, id].into_iter().for_each(|number| out.put_u64_le(number));
+        [root, 0, FREE_LIST_PAGE, pages, id]
+            .into_iter()
+            .for_each(|number| out.put_u64_le(number));
         let sum = checksum(&out[meta..]);
         out.put_u64_le(sum);
         out.resize(out.len().next_multiple_of(PAGE_BYTES), 0);

@@ -25,19 +25,29 @@ fn request(line: &str) -> Request {
 }
 
 fn command(line: &str) -> Command {
-    let Request::Step(step) = request(line) else { panic!("{line} is no write") };
+    let Request::Step(step) = request(line) else {
+        panic!("{line} is no write")
+    };
     step.into()
 }
 
 fn query(line: &str) -> TimedQuery {
-    let Request::Query(query, _) = request(line) else { panic!("{line} is no query") };
+    let Request::Query(query, _) = request(line) else {
+        panic!("{line} is no query")
+    };
     TimedQuery::AtWallTime(query)
 }
 
 /// Returns a store with more than `INLINE_VISITS_MAX` keys, which are set with `options` at log time 0.
 fn large_store(options: &str) -> Store {
-    let (mut store, at) =
-        (Store::default(), ApplyContext { index: Index(1), offset: 0, time: LogTime::ZERO });
+    let (mut store, at) = (
+        Store::default(),
+        ApplyContext {
+            index: Index(1),
+            offset: 0,
+            time: LogTime::ZERO,
+        },
+    );
     for number in 0..=INLINE_VISITS_MAX {
         store.apply(at, command(&format!("SET {number} v{options}")));
     }
@@ -74,7 +84,11 @@ fn view_is_taken_only_for_queries_that_visit_many_keys() {
     let mut store = large_store(" PX 5");
     assert_eq!(has_view(&store), [true, true, false, false, false]);
     store.time = LogTime(5);
-    assert_eq!(has_view(&store), [true, true, true, true, false], "the expired keys are still stored");
+    assert_eq!(
+        has_view(&store),
+        [true, true, true, true, false],
+        "the expired keys are still stored"
+    );
 }
 
 /// Blocked queries occupy all threads for views, so the KEYS of the pipeline cannot complete before the test lets it.
@@ -87,7 +101,10 @@ async fn write_during_keys_completes_and_is_not_seen() {
     for _ in 0..100 {
         let (node, gate) = (node.clone(), gate.clone());
         let block = move |_: &Store, _| drop(gate.blocking_read());
-        tokio::spawn(async move { node.query_with(ReadLevel::Linearizable, query("KEYS *"), block).await });
+        tokio::spawn(async move {
+            node.query_with(ReadLevel::Linearizable, query("KEYS *"), block)
+                .await
+        });
     }
     let keys = tokio::spawn(pipelined(node.clone(), &["KEYS [a-z]*"]));
     yield_now().await;
@@ -96,7 +113,9 @@ async fn write_during_keys_completes_and_is_not_seen() {
         node.propose(command("SET during v")).await.unwrap();
         node.read(|_| ()).await.unwrap();
     };
-    timeout(TIMEOUT, written).await.expect("no query delays the write");
+    timeout(TIMEOUT, written)
+        .await
+        .expect("no query delays the write");
     assert!(!keys.is_finished(), "KEYS ran on the state machine");
     drop(closed);
     assert_eq!(keys.await.unwrap(), "*1\r\n$6\r\nbefore\r\n");
@@ -110,9 +129,17 @@ async fn keys_behind_write_or_undecided_expiry_stays_out_of_log() {
     assert_eq!(replies, "+OK\r\n*1\r\n$1\r\na\r\n+OK\r\n");
     // Lets `b` expire by the wall clock. No command advances the log time of the store meanwhile.
     sleep(Duration::from_millis(100)).await;
-    assert_eq!(pipelined(node.clone(), &["KEYS *", "DEL a"]).await, "*1\r\n$1\r\na\r\n:1\r\n");
+    assert_eq!(
+        pipelined(node.clone(), &["KEYS *", "DEL a"]).await,
+        "*1\r\n$1\r\na\r\n:1\r\n"
+    );
     let mut log = node.changes(ChangePosition::after_entry(start));
-    for expected in [command("SET a v"), command("SET b v PX 1"), advance_log_time(), command("DEL a")] {
+    for expected in [
+        command("SET a v"),
+        command("SET b v PX 1"),
+        advance_log_time(),
+        command("DEL a"),
+    ] {
         assert_eq!(log.next().await.unwrap().command, expected);
     }
 }
@@ -121,7 +148,9 @@ async fn keys_behind_write_or_undecided_expiry_stays_out_of_log() {
 async fn long_reply_is_encoded_ahead_for_both_protocols() {
     for line in ["KEYS *", "SCAN 0 COUNT 5000"] {
         let response = large_store("").query(query(line)).unwrap();
-        let Reply::Encoded(encoded) = range_reply(response.clone()).await else { panic!("{line}") };
+        let Reply::Encoded(encoded) = range_reply(response.clone()).await else {
+            panic!("{line}")
+        };
         for protocol in [Protocol::Resp2, Protocol::Resp3] {
             let mut expected = BytesMut::new();
             Reply::from(response.clone()).write(protocol, &mut expected);
@@ -134,8 +163,17 @@ async fn long_reply_is_encoded_ahead_for_both_protocols() {
 fn encoding_at_wall_time_equals_released_encoding() {
     let keys = Query::Keys("*".into());
     let encoded = |query: TimedQuery| query.into_bytes().unwrap();
-    assert_eq!(encoded(TimedQuery::AtWallTime(keys.clone())), keys.clone().into_bytes().unwrap());
+    assert_eq!(
+        encoded(TimedQuery::AtWallTime(keys.clone())),
+        keys.clone().into_bytes().unwrap()
+    );
     let at_log_time = TimedQuery::AtLogTime(keys);
-    assert_eq!(TimedQuery::decode(encoded(at_log_time.clone())).unwrap(), at_log_time);
-    assert!(Query::decode(encoded(at_log_time)).is_err(), "a released member must reject the query");
+    assert_eq!(
+        TimedQuery::decode(encoded(at_log_time.clone())).unwrap(),
+        at_log_time
+    );
+    assert!(
+        Query::decode(encoded(at_log_time)).is_err(),
+        "a released member must reject the query"
+    );
 }

@@ -34,13 +34,21 @@ impl Machines {
     /// Returns unstarted machines, of which the first three are the seeds.
     pub(crate) fn new() -> Self {
         let cluster = Cluster::unstarted(&OBSERVED);
-        Self { seeds: cluster.addresses(0..3, "peer"), cluster, keys: 0 }
+        Self {
+            seeds: cluster.addresses(0..3, "peer"),
+            cluster,
+            keys: 0,
+        }
     }
 
     /// Starts a machine with the seeds, `--expect 3` and `options`.
     pub(crate) fn start(&mut self, at: u64, options: &[&str]) {
         let seeds = self.seeds.clone();
-        let expect: &[&str] = if options.contains(&"--expect") { &[] } else { &["--expect", "3"] };
+        let expect: &[&str] = if options.contains(&"--expect") {
+            &[]
+        } else {
+            &["--expect", "3"]
+        };
         self.start_plain(at, &[&["--seeds", &seeds], expect, options].concat());
     }
 
@@ -63,13 +71,18 @@ impl Machines {
 
     /// Writes a new key through a machine.
     pub(crate) fn write(&mut self, at: u64) {
-        eventually_blocking("a write", || self.query::<String>(at, &["SET", &self.keys.to_string(), "v"]));
+        eventually_blocking("a write", || {
+            self.query::<String>(at, &["SET", &self.keys.to_string(), "v"])
+        });
         self.keys += 1;
     }
 
     /// Asserts that a machine has all acknowledged keys.
     pub(crate) fn assert_has_all_keys(&self, at: u64) {
-        assert_eq!(eventually_blocking("a read", || self.query::<usize>(at, &["DBSIZE"])), self.keys);
+        assert_eq!(
+            eventually_blocking("a read", || self.query::<usize>(at, &["DBSIZE"])),
+            self.keys
+        );
     }
 
     /// Returns the reply of a machine to ADMIN MEMBERS, which has a line for each member.

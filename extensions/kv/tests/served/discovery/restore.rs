@@ -14,10 +14,21 @@ const RESTORED: &[&str] = &["--cluster", "kv-2", "--no-bootstrap"];
 /// Returns stopped machines with empty directories, and a backup of a cluster that had some keys.
 fn machines_with_backup() -> Machines {
     let mut machines = Machines::new();
-    let [secret, backup] = ["secret", "backup"].map(|name| machines.path(name).to_str().unwrap().to_owned());
+    let [secret, backup] =
+        ["secret", "backup"].map(|name| machines.path(name).to_str().unwrap().to_owned());
     fs::write(&secret, "secret of the operators").unwrap();
     let peer = format!("1={}", machines.address(0, "peer"));
-    machines.start_plain(0, &["--id", "1", "--peer", &peer, "--client-admin-secret-file", &secret]);
+    machines.start_plain(
+        0,
+        &[
+            "--id",
+            "1",
+            "--peer",
+            &peer,
+            "--client-admin-secret-file",
+            &secret,
+        ],
+    );
     machines.write(0);
     let output = machines.quorate(0, &["backup", &backup, "--secret-file", &secret]);
     assert!(machines.path("backup").exists(), "{output}");
@@ -28,7 +39,11 @@ fn machines_with_backup() -> Machines {
 
 fn restore(machines: &Machines, at: u64, options: &[&str]) {
     let mut restore = kv();
-    restore.arg("restore").arg(machines.path("backup")).args(["--new-cluster", "kv-2"]).args(engine_option());
+    restore
+        .arg("restore")
+        .arg(machines.path("backup"))
+        .args(["--new-cluster", "kv-2"])
+        .args(engine_option());
     output_of(restore.args(options).arg("--into").arg(machines.data(at))).unwrap();
 }
 
@@ -89,11 +104,15 @@ fn recovered_survivor_is_joined_by_empty_machines() {
     }
     // The survivor's address goes to an empty machine.
     let mut recover = kv();
-    recover.args(["unsafely-recover", "--id", id, "--data"]).arg(machines.path("old-1"));
+    recover
+        .args(["unsafely-recover", "--id", id, "--data"])
+        .arg(machines.path("old-1"));
     let shown = output_of(&mut recover).unwrap();
     let store = shown.rsplit(' ').next().unwrap();
     output_of(
-        recover.args(["--new-cluster", "kv-2", "--accept-loss-of", store, "--into"]).arg(machines.data(2)),
+        recover
+            .args(["--new-cluster", "kv-2", "--accept-loss-of", store, "--into"])
+            .arg(machines.data(2)),
     )
     .unwrap();
     (0..3).for_each(|at| machines.start(at, RESTORED));
@@ -111,11 +130,16 @@ fn empty_cluster_beside_restored_cluster_is_reported_by_both() {
     machines.start(3, &["--cluster", "kv-2", "--expect", "1"]);
     let page = machines.wait_for_problem_text(0, "cluster_mismatch", "The other cluster is newer");
     assert!(
-        page.contains(&format!("runs at {}, and began with existing data", machines.address(3, "peer"))),
+        page.contains(&format!(
+            "runs at {}, and began with existing data",
+            machines.address(3, "peer")
+        )),
         "{page}"
     );
     machines.wait_for_problem_text(3, "cluster_mismatch", "This cluster is newer");
-    machines.process(1).wait_for_log("2 clusters have the same name");
+    machines
+        .process(1)
+        .wait_for_log("2 clusters have the same name");
     (0..3).for_each(|at| machines.kill(at));
     machines.wait_until_healthy(3);
 }
@@ -123,8 +147,12 @@ fn empty_cluster_beside_restored_cluster_is_reported_by_both() {
 #[test]
 fn cluster_with_member_list_moves_to_seeds_and_keeps_data() {
     let mut machines = Machines::new();
-    let peers = [0, 1, 2].map(|at| format!("{}={}", at + 1, machines.address(at, "peer"))).join(",");
-    (0..3).for_each(|at| machines.start_plain(at, &["--id", &(at + 1).to_string(), "--peer", &peers]));
+    let peers = [0, 1, 2]
+        .map(|at| format!("{}={}", at + 1, machines.address(at, "peer")))
+        .join(",");
+    (0..3).for_each(|at| {
+        machines.start_plain(at, &["--id", &(at + 1).to_string(), "--peer", &peers])
+    });
     (0..3).for_each(|at| machines.wait_until_ready(at));
     for at in 0..3 {
         machines.terminate(at);
@@ -135,7 +163,11 @@ fn cluster_with_member_list_moves_to_seeds_and_keeps_data() {
         }
         machines.write(at);
         if at == 1 {
-            machines.wait_for_problem_text(0, "discovery", "gossip (UDP) gets no response from node 3");
+            machines.wait_for_problem_text(
+                0,
+                "discovery",
+                "gossip (UDP) gets no response from node 3",
+            );
         }
     }
     machines.write(0);

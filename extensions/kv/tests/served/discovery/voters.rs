@@ -30,7 +30,11 @@ fn rolling_restart_with_or_without_standby_keeps_members() {
     }
     let mut machines = Machines::new();
     machines.start_three(&[]);
-    for (standbys, options) in [(0, &["--leave-on-stop"][..]), (1, &[]), (1, &["--leave-on-stop"])] {
+    for (standbys, options) in [
+        (0, &["--leave-on-stop"][..]),
+        (1, &[]),
+        (1, &["--leave-on-stop"]),
+    ] {
         for at in 0..3 {
             machines.terminate(at);
             machines.write((at + 1) % 3);

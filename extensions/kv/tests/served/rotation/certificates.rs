@@ -55,7 +55,15 @@ fn start_encrypted(count: u64, authority: &Authority, options: &[&str]) -> Machi
         for name in ["member", "host"] {
             issue(machines.files(at), name, authority, |_| ());
         }
-        machines.start(at, &[&MEMBER_TLS[..], &CLIENT_TLS, if at == 0 { options } else { &[] }].concat());
+        machines.start(
+            at,
+            &[
+                &MEMBER_TLS[..],
+                &CLIENT_TLS,
+                if at == 0 { options } else { &[] },
+            ]
+            .concat(),
+        );
     }
     (0..count).for_each(|at| machines.write(at, "old"));
     machines
@@ -65,12 +73,18 @@ fn start_encrypted(count: u64, authority: &Authority, options: &[&str]) -> Machi
 fn wait_for_expiry_problem(machines: &Machines, words: &str, expected: bool) {
     let (password, authority) = (secret("page", "old"), machines.files(0).path("ca.pem"));
     RERUN.until_blocking(words, || {
-        let status =
-            machines.quorate(0, "client", &secret("read", "old"), &["--tls-ca", &authority, "status"]);
+        let status = machines.quorate(
+            0,
+            "client",
+            &secret("read", "old"),
+            &["--tls-ca", &authority, "status"],
+        );
         let metrics = machines.page(0, "/metrics", &password);
         let shown = [
             machines.page(0, "/status.json", &password).contains(words),
-            metrics.lines().any(|line| line.contains("kind=\"certificate_expiry\"") && !line.ends_with(" 0")),
+            metrics
+                .lines()
+                .any(|line| line.contains("kind=\"certificate_expiry\"") && !line.ends_with(" 0")),
             status.ok()?.contains(words),
         ];
         (shown == [expected; 3]).then_some(())
@@ -89,8 +103,10 @@ fn expiring_certificate_is_problem_until_renewed() {
             wait_for_expiry_problem(&machines, &format!("{name}.pem expires in"), is_problem);
         }
     }
-    for (further, is_problem) in [(Authority::with("old", expires_tomorrow).pem(), true), (Vec::new(), false)]
-    {
+    for (further, is_problem) in [
+        (Authority::with("old", expires_tomorrow).pem(), true),
+        (Vec::new(), false),
+    ] {
         files.write("ca.pem", [authority.pem(), further].concat());
         machines.reload(1);
         wait_for_expiry_problem(&machines, "ca.pem expires in", is_problem);
@@ -116,9 +132,15 @@ fn rotation_of_authority_with_seeds_refuses_no_member() {
             machines.write(at, "old");
         }
     }
-    machines.cluster.process(1).wait_for_output("certificate for clients was read again");
+    machines
+        .cluster
+        .process(1)
+        .wait_for_output("certificate for clients was read again");
     for log in (0..3).map(|at| machines.cluster.log(at)) {
-        assert!(!log.contains("accept the certificate") && !log.contains("keeps the previous"), "{log}");
+        assert!(
+            !log.contains("accept the certificate") && !log.contains("keeps the previous"),
+            "{log}"
+        );
     }
 }
 
@@ -128,7 +150,11 @@ fn unusable_certificate_fails_reload_and_warns_at_start() {
     let mut machines = start_encrypted(3, &authority, &[]);
     let cases: [(_, Adjust, _); 3] = [
         (&foreign, |_| (), "ca.pem has signed the certificate"),
-        (&authority, |it| it.not_before = date_time_ymd(3000, 1, 1), "is not valid before 3000-01-01"),
+        (
+            &authority,
+            |it| it.not_before = date_time_ymd(3000, 1, 1),
+            "is not valid before 3000-01-01",
+        ),
         (&authority, has_expired, "expired at 2020-01-01"),
     ];
     for (issuer, adjust, cause) in cases {
@@ -136,7 +162,11 @@ fn unusable_certificate_fails_reload_and_warns_at_start() {
             issue(machines.files(1), name, issuer, adjust);
         }
         machines.reload(1);
-        assert_eq!(machines.cluster.log(1).matches(cause).count(), 2, "{cause}: for members and for clients");
+        assert_eq!(
+            machines.cluster.log(1).matches(cause).count(),
+            2,
+            "{cause}: for members and for clients"
+        );
     }
     // The new connections of a restarted peer still get the previous certificate.
     machines.start(2, &[&MEMBER_TLS[..], &CLIENT_TLS].concat());
@@ -146,7 +176,9 @@ fn unusable_certificate_fails_reload_and_warns_at_start() {
     machines.wait_for_log(1, "TLS handshakes may fail: the certificate in");
     machines.wait_for_log(1, "CertificateExpired; renew that certificate");
     issue(machines.files(1), "member", &authority, |_| ());
-    eventually_blocking("the member to serve", || machines.log_in(1, "", &secret("password", "old")));
+    eventually_blocking("the member to serve", || {
+        machines.log_in(1, "", &secret("password", "old"))
+    });
     machines.reload(1);
     machines.write(1, "old");
 }
@@ -161,9 +193,11 @@ fn refused_tls_handshake_is_logged_once_for_each_port() {
         &["--tls-listen", &address(redis), "--https", &address(https)],
     );
     let client = machines.cluster.port(0, "client");
-    for (port, name) in
-        [(redis, "the TLS port for Redis clients"), (https, "the status page"), (client, "the client port")]
-    {
+    for (port, name) in [
+        (redis, "the TLS port for Redis clients"),
+        (https, "the status page"),
+        (client, "the client port"),
+    ] {
         drop(TcpStream::connect(address(port)).unwrap()); // a TCP probe, which is not logged
         for _ in 0..3 {
             let mut plaintext = TcpStream::connect(address(port)).unwrap();
@@ -172,12 +206,27 @@ fn refused_tls_handshake_is_logged_once_for_each_port() {
         }
         machines.wait_for_log(0, &format!("{name} refused a connection from 127.0.0.1:"));
     }
-    let foreign = machines.files(0).write("foreign.pem", Authority::named("foreign").pem());
-    machines.quorate(0, "client", &secret("read", "old"), &["--tls-ca", &foreign, "status"]).unwrap_err();
-    machines.wait_for_log(0, "it does not accept this member's certificate (UnknownCA)");
+    let foreign = machines
+        .files(0)
+        .write("foreign.pem", Authority::named("foreign").pem());
+    machines
+        .quorate(
+            0,
+            "client",
+            &secret("read", "old"),
+            &["--tls-ca", &foreign, "status"],
+        )
+        .unwrap_err();
+    machines.wait_for_log(
+        0,
+        "it does not accept this member's certificate (UnknownCA)",
+    );
     let log = machines.cluster.log(0);
     assert_eq!(
-        (log.matches("it does not use TLS").count(), log.matches("refused a connection").count()),
+        (
+            log.matches("it does not use TLS").count(),
+            log.matches("refused a connection").count()
+        ),
         (3, 4),
         "{log}"
     );

@@ -15,7 +15,8 @@ use crate::planner::decide;
 use crate::planner::decision::{Action, Decisions};
 use crate::planner::history::History;
 use crate::report::{
-    GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole, Report,
+    GroupHealth, GroupReport, HostReport, HostState, PartitionReport, ReplicaReport, ReplicaRole,
+    Report,
 };
 
 pub(super) const MIB: u64 = 1 << 20;
@@ -51,12 +52,29 @@ fn number(key: &Key) -> u64 {
 impl Model {
     /// Returns a settled cluster of empty ranges. The first host of each group leads it.
     pub(super) fn new(hosts: u64, ranges: u64, copies: usize, config: PlannerConfig) -> Self {
-        let scheme = Scheme::Range((1..ranges).map(|range| key(range * (u64::MAX / ranges))).collect());
+        let scheme = Scheme::Range(
+            (1..ranges)
+                .map(|range| key(range * (u64::MAX / ranges)))
+                .collect(),
+        );
         let (mut map, ids) = (Map::default(), (1..=hosts).map(NodeId));
-        map.apply(Change::Started(Some(Layout { scheme, hosts: ids.clone().collect(), copies }))).unwrap();
+        map.apply(Change::Started(Some(Layout {
+            scheme,
+            hosts: ids.clone().collect(),
+            copies,
+        })))
+        .unwrap();
         let (leaders, sizes, stopped, history) = Default::default();
         let hosts = ids.map(|host| (host, ModelHost::default())).collect();
-        let mut model = Self { map, config, hosts, leaders, sizes, stopped, history };
+        let mut model = Self {
+            map,
+            config,
+            hosts,
+            leaders,
+            sizes,
+            stopped,
+            history,
+        };
         model.complete_changes(|| true);
         model
     }
@@ -66,7 +84,12 @@ impl Model {
     }
 
     pub(super) fn add_host(&mut self, host: u64) -> &mut ModelHost {
-        self.map.apply(Change::AddHost { host: NodeId(host), address: String::new() }).unwrap();
+        self.map
+            .apply(Change::AddHost {
+                host: NodeId(host),
+                address: String::new(),
+            })
+            .unwrap();
         self.host(host)
     }
 
@@ -87,18 +110,29 @@ impl Model {
     }
 
     pub(super) fn groups(&self) -> Vec<GroupId> {
-        self.map.partitions().iter().map(|partition| partition.group).collect()
+        self.map
+            .partitions()
+            .iter()
+            .map(|partition| partition.group)
+            .collect()
     }
 
     /// Returns the voters. A joining replica becomes a voter when its move completes.
     pub(super) fn voters(&self, group: GroupId) -> Vec<NodeId> {
         let placement = self.map.placement(group).unwrap();
-        placement.replicas().filter(|host| !placement.joining().contains(host)).collect()
+        placement
+            .replicas()
+            .filter(|host| !placement.joining().contains(host))
+            .collect()
     }
 
     pub(super) fn leader_counts(&self) -> Vec<usize> {
-        let count =
-            |host| self.groups().iter().filter(|group| self.leaders.get(group) == Some(&host)).count();
+        let count = |host| {
+            self.groups()
+                .iter()
+                .filter(|group| self.leaders.get(group) == Some(&host))
+                .count()
+        };
         self.map.hosts().map(count).collect()
     }
 
@@ -110,13 +144,22 @@ impl Model {
                 self.map.apply(Change::Bootstrapped(group)).unwrap();
                 self.map.apply(Change::Opened(group)).unwrap();
             }
-            let can_complete =
-                self.leaders.contains_key(&group) && placement.joining().iter().all(|it| self.is_up(*it));
+            let can_complete = self.leaders.contains_key(&group)
+                && placement.joining().iter().all(|it| self.is_up(*it));
             if !placement.is_settled() && can_complete && is_due() {
-                self.map.apply(Change::Settled { group, epoch: placement.epoch }).unwrap();
+                self.map
+                    .apply(Change::Settled {
+                        group,
+                        epoch: placement.epoch,
+                    })
+                    .unwrap();
             }
         }
-        for (old, split) in map.partitions().iter().filter_map(|it| Some((it.group, it.split.as_ref()?))) {
+        for (old, split) in map
+            .partitions()
+            .iter()
+            .filter_map(|it| Some((it.group, it.split.as_ref()?)))
+        {
             if self.map.is_cut_at(&split.at) {
                 let half = self.size(old) / 2;
                 self.sizes.extend([(old, half), (split.group, half)]);
@@ -128,19 +171,37 @@ impl Model {
     pub(super) fn elect(&mut self) {
         let leader_of = |group| {
             let voters = self.voters(group);
-            let working: Vec<NodeId> =
-                voters.iter().copied().filter(|host| self.works(group, *host)).collect();
-            let kept = self.leaders.get(&group).filter(|leader| working.contains(leader));
-            Some((group, *kept.or(working.first()).filter(|_| 2 * working.len() > voters.len())?))
+            let working: Vec<NodeId> = voters
+                .iter()
+                .copied()
+                .filter(|host| self.works(group, *host))
+                .collect();
+            let kept = self
+                .leaders
+                .get(&group)
+                .filter(|leader| working.contains(leader));
+            Some((
+                group,
+                *kept
+                    .or(working.first())
+                    .filter(|_| 2 * working.len() > voters.len())?,
+            ))
         };
-        self.leaders = self.map.groups().filter_map(|(group, _)| leader_of(group)).collect();
+        self.leaders = self
+            .map
+            .groups()
+            .filter_map(|(group, _)| leader_of(group))
+            .collect();
     }
 
     /// Returns the decisions for a new report, without executing them.
     pub(super) fn decide(&mut self) -> Decisions {
         self.elect();
         let report = self.report();
-        self.hosts.values_mut().filter_map(|host| host.down_for.as_mut()).for_each(|reports| *reports += 1);
+        self.hosts
+            .values_mut()
+            .filter_map(|host| host.down_for.as_mut())
+            .for_each(|reports| *reports += 1);
         self.history.observe(&report);
         decide(&self.map, &report, &self.history, &self.config)
     }
@@ -156,8 +217,12 @@ impl Model {
             }
             Action::Split(group) => {
                 let range = self.map.partition_in(group).unwrap().span.range().unwrap();
-                let at = key(number(&range.start).midpoint(range.end.as_ref().map_or(u64::MAX, number)));
-                self.map.apply(Change::Split { at, initial_members: self.hosts_of(group).to_vec() })
+                let at =
+                    key(number(&range.start).midpoint(range.end.as_ref().map_or(u64::MAX, number)));
+                self.map.apply(Change::Split {
+                    at,
+                    initial_members: self.hosts_of(group).to_vec(),
+                })
             }
         }
     }
@@ -165,7 +230,10 @@ impl Model {
     /// Runs a round in which all actions succeed, and all changes complete that can.
     pub(super) fn round(&mut self) -> Decisions {
         let decisions = self.decide();
-        decisions.actions.iter().for_each(|action| self.execute(*action).unwrap());
+        decisions
+            .actions
+            .iter()
+            .for_each(|action| self.execute(*action).unwrap());
         self.complete_changes(|| true);
         decisions
     }
@@ -173,13 +241,19 @@ impl Model {
     /// Runs rounds until a round has no action. Returns all actions.
     pub(super) fn settle(&mut self) -> Vec<Action> {
         let rounds = (0..1000).map(|_| self.round().actions);
-        rounds.take_while(|actions| !actions.is_empty()).flatten().collect()
+        rounds
+            .take_while(|actions| !actions.is_empty())
+            .flatten()
+            .collect()
     }
 
     /// Makes one random change that the planner has not asked for.
     pub(super) fn disturb(&mut self, prng: &mut Prng) {
         let (groups, count) = (self.groups(), self.hosts.len() as u64);
-        let (group, host) = (groups[prng.below(groups.len() as u64) as usize], 1 + prng.below(count));
+        let (group, host) = (
+            groups[prng.below(groups.len() as u64) as usize],
+            1 + prng.below(count),
+        );
         let member = self.hosts_of(group)[prng.below(self.hosts_of(group).len() as u64) as usize];
         match prng.below(12) {
             0 => _ = self.host(host).down_for.get_or_insert(0),
@@ -191,8 +265,17 @@ impl Model {
                 self.add_host((count + 1).min(12)).zone = zone;
             }
             7 => _ = self.stopped.insert((group, member)),
-            8 => self.leaders.values_mut().for_each(|leader| *leader = NodeId(host)),
-            9 => _ = self.execute(Action::Move(crate::Move { group, from: member, to: NodeId(host) })),
+            8 => self
+                .leaders
+                .values_mut()
+                .for_each(|leader| *leader = NodeId(host)),
+            9 => {
+                _ = self.execute(Action::Move(crate::Move {
+                    group,
+                    from: member,
+                    to: NodeId(host),
+                }))
+            }
             _ => _ = self.sizes.insert(group, prng.below(200 * MIB)),
         }
     }
@@ -202,7 +285,11 @@ impl Model {
             id,
             address: String::new(),
             zone: self.hosts[&id].zone.clone(),
-            state: if self.is_up(id) { HostState::Up } else { HostState::Unreachable },
+            state: if self.is_up(id) {
+                HostState::Up
+            } else {
+                HostState::Unreachable
+            },
             is_draining: self.map.is_draining(id),
             leader_rank: self.is_up(id).then_some(self.hosts[&id].rank),
             replicas: 0,
@@ -230,7 +317,10 @@ impl Model {
     }
 
     fn group_report(&self, id: GroupId) -> GroupReport {
-        let (placement, leader) = (self.map.placement(id).unwrap(), self.leaders.get(&id).copied());
+        let (placement, leader) = (
+            self.map.placement(id).unwrap(),
+            self.leaders.get(&id).copied(),
+        );
         let replica = |host: NodeId| {
             let is_joining = placement.joining().contains(&host);
             let role = match host {
@@ -252,13 +342,26 @@ impl Model {
                 problem: None,
             }
         };
-        let (replicas, copies): (Vec<_>, _) =
-            (placement.replicas().map(replica).collect(), placement.hosts().len());
-        let health = match replicas.iter().filter(|replica| replica.is_working_voter()).count() {
+        let (replicas, copies): (Vec<_>, _) = (
+            placement.replicas().map(replica).collect(),
+            placement.hosts().len(),
+        );
+        let health = match replicas
+            .iter()
+            .filter(|replica| replica.is_working_voter())
+            .count()
+        {
             _ if leader.is_none() => GroupHealth::NoQuorum,
             working if working < copies => GroupHealth::UnderReplicated,
             _ => GroupHealth::Healthy,
         };
-        GroupReport { id, leader, health, is_serving: true, copies, replicas }
+        GroupReport {
+            id,
+            leader,
+            health,
+            is_serving: true,
+            copies,
+            replicas,
+        }
     }
 }

@@ -7,7 +7,12 @@ use super::*;
 const START_MS: u64 = 1_000_000;
 
 const fn id(client: u128, sequence: u64, issued_ms: u64) -> RequestId {
-    RequestId { client, sequence, acknowledged: 0, issued_ms }
+    RequestId {
+        client,
+        sequence,
+        acknowledged: 0,
+        issued_ms,
+    }
 }
 
 /// Records the request if it is new. Returns its admission.
@@ -24,11 +29,28 @@ fn retry_gets_response_until_client_expires() {
     let (mut table, first) = (Responses::default(), id(1, 0, START_MS));
     assert_eq!(attempt(&mut table, first, START_MS, b"a"), Admission::New);
     let last_ms = START_MS + RETENTION_MS - 1;
-    assert_eq!(attempt(&mut table, first, last_ms, b"b"), Admission::Applied(Some("a".into())));
-    assert_eq!(attempt(&mut table, first, last_ms + 1, b"b"), Admission::Untimely { now_ms: last_ms + 1 });
+    assert_eq!(
+        attempt(&mut table, first, last_ms, b"b"),
+        Admission::Applied(Some("a".into()))
+    );
+    assert_eq!(
+        attempt(&mut table, first, last_ms + 1, b"b"),
+        Admission::Untimely {
+            now_ms: last_ms + 1
+        }
+    );
     assert_eq!((table.bytes, table.by_age.len()), (0, 0));
-    assert_eq!(attempt(&mut table, id(1, 1, last_ms), last_ms, b"c"), Admission::New);
-    assert!(matches!(attempt(&mut table, first, 0, b"b"), Admission::Untimely { .. }), "the entry is new");
+    assert_eq!(
+        attempt(&mut table, id(1, 1, last_ms), last_ms, b"c"),
+        Admission::New
+    );
+    assert!(
+        matches!(
+            attempt(&mut table, first, 0, b"b"),
+            Admission::Untimely { .. }
+        ),
+        "the entry is new"
+    );
 }
 
 #[test]
@@ -37,20 +59,35 @@ fn acknowledged_records_are_dropped_but_not_applied_again() {
     for sequence in 0..100 {
         attempt(
             &mut table,
-            RequestId { acknowledged: sequence, ..id(1, sequence, START_MS) },
+            RequestId {
+                acknowledged: sequence,
+                ..id(1, sequence, START_MS)
+            },
             START_MS,
             b"a",
         );
     }
-    assert_eq!(table.bytes, CLIENT_OVERHEAD_BYTES + RECORD_OVERHEAD_BYTES + 1);
-    assert_eq!(attempt(&mut table, id(1, 3, START_MS), START_MS, b"a"), Admission::Applied(None));
+    assert_eq!(
+        table.bytes,
+        CLIENT_OVERHEAD_BYTES + RECORD_OVERHEAD_BYTES + 1
+    );
+    assert_eq!(
+        attempt(&mut table, id(1, 3, START_MS), START_MS, b"a"),
+        Admission::Applied(None)
+    );
 }
 
 #[test]
 fn request_ahead_of_clock_is_rejected_without_record() {
     let (mut table, early) = (Responses::default(), id(1, 0, START_MS + AHEAD_MS_MAX + 1));
-    assert_eq!(attempt(&mut table, early, START_MS, b""), Admission::Untimely { now_ms: START_MS });
-    assert_eq!(attempt(&mut table, early, START_MS + 1, b""), Admission::New);
+    assert_eq!(
+        attempt(&mut table, early, START_MS, b""),
+        Admission::Untimely { now_ms: START_MS }
+    );
+    assert_eq!(
+        attempt(&mut table, early, START_MS + 1, b""),
+        Admission::New
+    );
 }
 
 #[test]
@@ -62,7 +99,10 @@ fn forget_all_rejects_earlier_requests_and_admits_restamped_requests() {
     else {
         panic!("the request may be in the image")
     };
-    assert_eq!(attempt(&mut table, id(1, 0, now_ms), START_MS, b""), Admission::New);
+    assert_eq!(
+        attempt(&mut table, id(1, 0, now_ms), START_MS, b""),
+        Admission::New
+    );
 }
 
 /// Clients with skewed clocks overflow the table, and retry old requests. A copy is kept as a database would store it.
@@ -76,11 +116,23 @@ fn random_requests_are_admitted_once_within_limits() {
             now_ms = now_ms + prng.below(3_000) - 500;
             let client = u128::from(prng.below(24)) << 123;
             sent.push(id(client, sequence, now_ms + prng.below(40_000) - 25_000));
-            for id in [sent[sent.len() - 1], sent[prng.below(sent.len() as u64) as usize]] {
-                let len = if prng.below(3) == 0 { response.len() } else { 1 };
+            for id in [
+                sent[sent.len() - 1],
+                sent[prng.below(sent.len() as u64) as usize],
+            ] {
+                let len = if prng.below(3) == 0 {
+                    response.len()
+                } else {
+                    1
+                };
                 let admission = attempt(&mut table, id, now_ms, &response[..len]);
-                assert!(admission != Admission::New || applied.insert(id.sequence), "seed {seed}: {id:?}");
-                assert!(!matches!(admission, Admission::Applied(_)) || applied.contains(&id.sequence));
+                assert!(
+                    admission != Admission::New || applied.insert(id.sequence),
+                    "seed {seed}: {id:?}"
+                );
+                assert!(
+                    !matches!(admission, Admission::Applied(_)) || applied.contains(&id.sequence)
+                );
                 assert!(table.bytes <= TABLE_BYTES_MAX);
                 counts[match admission {
                     Admission::New => 0,
@@ -89,10 +141,15 @@ fn random_requests_are_admitted_once_within_limits() {
                 }] += 1;
             }
             if sequence % 50 == 49 {
-                buckets
-                    .extend(table.take_changed_buckets().map(|bucket| (bucket, table.encode_bucket(bucket))));
+                buckets.extend(
+                    table
+                        .take_changed_buckets()
+                        .map(|bucket| (bucket, table.encode_bucket(bucket))),
+                );
                 let mut stored = Responses::with_times(table.times());
-                buckets.values().for_each(|bucket| stored.insert_bucket(bucket).unwrap());
+                buckets
+                    .values()
+                    .for_each(|bucket| stored.insert_bucket(bucket).unwrap());
                 assert!(stored.encode() == table.encode() && stored.bytes == table.bytes);
                 table = Responses::decode(&table.encode()).unwrap();
                 drop(table.take_changed_buckets());

@@ -25,7 +25,9 @@ use crate::{Error, Key, Partition, Partitions, PartitionsBuilder, PartitionsConf
 const COMMAND_BYTES_MAX: usize = 2400;
 
 /// The test table on one kind of storage.
-pub(crate) trait Storage: Partition<Response = usize, Query = Lookup, Answer = Rows> {
+pub(crate) trait Storage:
+    Partition<Response = usize, Query = Lookup, Answer = Rows>
+{
     fn open(host: &Host<(), Raft>, directory: &Path) -> PartitionsBuilder<Self, (), Raft>;
 
     fn command(append: Append) -> Self::Command;
@@ -87,19 +89,36 @@ impl<S: Storage> Actor<S> {
     pub(crate) fn request(&self, keys: Vec<Key>) -> Request {
         let writes = &mut self.history().writes;
         let (value, issued_ms) = (writes.len(), self.partitions.clock().wall().0);
-        writes.push(Write { keys, invoked: self.process.stamp(), outcome: WriteOutcome::Unknown });
+        writes.push(Write {
+            keys,
+            invoked: self.process.stamp(),
+            outcome: WriteOutcome::Unknown,
+        });
         let client = (value as u128).reverse_bits();
-        Request { id: RequestId { client, sequence: 0, acknowledged: 0, issued_ms }, value }
+        Request {
+            id: RequestId {
+                client,
+                sequence: 0,
+                acknowledged: 0,
+                issued_ms,
+            },
+            value,
+        }
     }
 
     /// Makes an attempt, and records a final outcome. All final outcomes of a request must agree.
     pub(crate) async fn attempt(&self, request: &Request) -> Result<Once<usize>, Error> {
         let keys = self.history().writes[request.value].keys.clone();
-        let command = S::command(Append(keys, request.value as u64)).into_bytes().unwrap();
+        let command = S::command(Append(keys, request.value as u64))
+            .into_bytes()
+            .unwrap();
         let result = self.router().propose_once(request.id, &command).await;
         let result = result.map(|outcome| Once::decode(outcome).unwrap());
         let outcome = match result {
-            Ok(Once::Applied(position)) => WriteOutcome::Acknowledged { at: self.process.stamp(), position },
+            Ok(Once::Applied(position)) => WriteOutcome::Acknowledged {
+                at: self.process.stamp(),
+                position,
+            },
             Err(Error::Apart) => WriteOutcome::Refused,
             _ => return result,
         };
@@ -107,8 +126,11 @@ impl<S: Storage> Actor<S> {
         match (history.writes[request.value].outcome, outcome) {
             (WriteOutcome::Unknown, _) => history.writes[request.value].outcome = outcome,
             (WriteOutcome::Refused, WriteOutcome::Refused) => {}
-            (WriteOutcome::Acknowledged { position, .. }, _) if result == Ok(Once::Applied(position)) => {}
-            (first, _) => history.record_violation(ONCE, format!("{first:?}, and then {outcome:?}")),
+            (WriteOutcome::Acknowledged { position, .. }, _)
+                if result == Ok(Once::Applied(position)) => {}
+            (first, _) => {
+                history.record_violation(ONCE, format!("{first:?}, and then {outcome:?}"))
+            }
         }
         result
     }
@@ -123,7 +145,9 @@ impl<S: Storage> Actor<S> {
     /// Exports all partitions, and records the backup as reads.
     pub(crate) async fn back_up(&self) -> Result<Backup, Error> {
         let (router, invoked, mut backup) = (self.router(), self.process.stamp(), Backup::new());
-        while let Some(export) = export::begin(router, backup.last().map(|(image, _)| &image.span)).await? {
+        while let Some(export) =
+            export::begin(router, backup.last().map(|(image, _)| &image.span)).await?
+        {
             let mut chunks = Vec::new();
             for number in 0..export.image.chunks {
                 chunks.push(export::read(router, &export, number).await?);
@@ -131,31 +155,64 @@ impl<S: Storage> Actor<S> {
             export::end(router, &export).await;
             backup.push((export.image, chunks));
         }
-        self.record_reads(invoked, backup.iter().map(|(_, chunks)| S::rows_of(chunks)).collect());
+        self.record_reads(
+            invoked,
+            backup
+                .iter()
+                .map(|(_, chunks)| S::rows_of(chunks))
+                .collect(),
+        );
         Ok(backup)
     }
 
     /// Sends new requests, retries the requests of all hosts, scans, backs up, splits and moves.
     async fn run_retrying_client(self, requests: Arc<Mutex<Vec<Request>>>, hosts: u64) {
-        let (mut random, keys) = (self.process.random("client"), all_keys().collect::<Vec<_>>());
+        let (mut random, keys) = (
+            self.process.random("client"),
+            all_keys().collect::<Vec<_>>(),
+        );
         while !self.history().is_over {
-            self.process.sleep(Duration::from_millis(random.between(1, 800))).await;
-            let (key, other) = (random.pick(&keys).unwrap().clone(), random.pick(&keys).unwrap().clone());
-            let (map, earlier) = (self.partitions.map(), random.pick(&requests.lock().unwrap()).cloned());
-            let (group, to) = (map.group_of(key.as_ref()).unwrap_or_default(), random.between(1, hosts));
-            let from = map.placement(group).and_then(|placement| random.pick(placement.hosts())).copied();
+            self.process
+                .sleep(Duration::from_millis(random.between(1, 800)))
+                .await;
+            let (key, other) = (
+                random.pick(&keys).unwrap().clone(),
+                random.pick(&keys).unwrap().clone(),
+            );
+            let (map, earlier) = (
+                self.partitions.map(),
+                random.pick(&requests.lock().unwrap()).cloned(),
+            );
+            let (group, to) = (
+                map.group_of(key.as_ref()).unwrap_or_default(),
+                random.between(1, hosts),
+            );
+            let from = map
+                .placement(group)
+                .and_then(|placement| random.pick(placement.hosts()))
+                .copied();
             match (random.below(32), earlier, from) {
                 _ if self.fault_state.are_clients_paused() || self.history().is_over => {}
-                (0, ..) => _ = self.process.timeout(SECOND, self.partitions.split(key)).await,
+                (0, ..) => {
+                    _ = self
+                        .process
+                        .timeout(SECOND, self.partitions.split(key))
+                        .await
+                }
                 (1, _, Some(from)) => {
-                    self.process.timeout(SECOND, self.partitions.move_replica(group, from, to)).await;
+                    self.process
+                        .timeout(SECOND, self.partitions.move_replica(group, from, to))
+                        .await;
                 }
                 (2, ..) => _ = self.back_up().await,
                 (3..6, ..) => _ = self.scan().await,
                 (6..18, Some(earlier), _) => _ = self.attempt(&earlier).await,
                 (kind, ..) => {
-                    let request =
-                        self.request(if kind > 27 && key != other { vec![key, other] } else { vec![key] });
+                    let request = self.request(if kind > 27 && key != other {
+                        vec![key, other]
+                    } else {
+                        vec![key]
+                    });
                     requests.lock().unwrap().push(request.clone());
                     _ = self.attempt(&request).await;
                 }
@@ -181,10 +238,14 @@ impl<S: Storage> Cluster<S> {
             async move {
                 let groups = short_logs().command_bytes_max(COMMAND_BYTES_MAX);
                 let piece_bytes_max = if has_clients { 48 } else { 8 };
-                let config =
-                    PartitionsConfig::default().piece_bytes_max(piece_bytes_max).inflight_pieces_max(3);
+                let config = PartitionsConfig::default()
+                    .piece_bytes_max(piece_bytes_max)
+                    .inflight_pieces_max(3);
                 let open = |host: &Host<(), Raft>| {
-                    S::open(host, &directory).config(config).hosts(1..=hosts).by_range([""])
+                    S::open(host, &directory)
+                        .config(config)
+                        .hosts(1..=hosts)
+                        .by_range([""])
                 };
                 let actor = Actor::start(boot, history, fault_state, groups, open).await?;
                 if has_clients {
@@ -201,7 +262,12 @@ impl<S: Storage> Cluster<S> {
         let mut cluster = Self::new(seed, hosts, false);
         let requests = cluster.world.run_ok_on(1, async |actor| {
             let mut requests = Vec::new();
-            for keys in [&["a", "m"][..], &["b", "c", "d"], &["i", "j", "k", "l", "n", "o"], &["p"]] {
+            for keys in [
+                &["a", "m"][..],
+                &["b", "c", "d"],
+                &["i", "j", "k", "l", "n", "o"],
+                &["p"],
+            ] {
                 requests.push(actor.write_once(keys).await?);
             }
             actor.partitions.ready().await.map(|()| requests)
@@ -212,7 +278,11 @@ impl<S: Storage> Cluster<S> {
     /// Cuts the power of all hosts, and starts them again.
     pub(crate) fn restart_all(&mut self) {
         self.world.sim.crash_all();
-        self.world.sim.nodes().into_iter().for_each(|host| self.world.sim.start(host));
+        self.world
+            .sim
+            .nodes()
+            .into_iter()
+            .for_each(|host| self.world.sim.start(host));
         self.world.sim.run_for(4 * SECOND);
     }
 
@@ -222,7 +292,8 @@ impl<S: Storage> Cluster<S> {
 
     /// Stops all faults, waits until all changes are complete, and checks the properties.
     pub(crate) fn finish(&mut self) -> Violations {
-        self.world.await_convergence(|world| Self::divergence(world, self.directory.path()));
+        self.world
+            .await_convergence(|world| Self::divergence(world, self.directory.path()));
         self.world.check_history(1)
     }
 
@@ -230,25 +301,34 @@ impl<S: Storage> Cluster<S> {
     fn divergence(world: &World<S>, root: &Path) -> Option<String> {
         let map = world.map(1);
         world.sim.nodes().into_iter().find_map(|host| {
-            let Some(actor) = world.sim.app(host) else { return Some(format!("host {host} is down")) };
-            let assigned =
-                map.groups().filter(|(group, it)| *group != GroupId::ZERO && it.has_replica_on(host));
+            let Some(actor) = world.sim.app(host) else {
+                return Some(format!("host {host} is down"));
+            };
+            let assigned = map
+                .groups()
+                .filter(|(group, it)| *group != GroupId::ZERO && it.has_replica_on(host));
             let assigned: Vec<GroupId> = assigned.map(|(group, _)| group).collect();
             let context = actor.partitions.context();
             let runs = |group: &GroupId| {
                 let presence = context.presence(*group);
                 presence.runs && presence.lacks_log.is_none() && context.leader_of(*group).is_some()
             };
-            let names = std::fs::read_dir(root.join(host.to_string())).into_iter().flatten();
+            let names = std::fs::read_dir(root.join(host.to_string()))
+                .into_iter()
+                .flatten();
             let names = names.map(|entry| entry.unwrap().file_name().into_string().unwrap());
-            let databases: BTreeSet<String> = names.filter(|name| name.starts_with("group-")).collect();
-            let expected =
-                assigned.iter().filter(|_| context.is_on_disk).map(|group| format!("group-{group}"));
+            let databases: BTreeSet<String> =
+                names.filter(|name| name.starts_with("group-")).collect();
+            let expected = assigned
+                .iter()
+                .filter(|_| context.is_on_disk)
+                .map(|group| format!("group-{group}"));
             let has_converged = map.is_settled()
                 && actor.partitions.map() == map
                 && assigned.iter().all(runs)
                 && databases == expected.collect();
-            (!has_converged).then(|| format!("host {host} has the databases {databases:?} for\n{map}"))
+            (!has_converged)
+                .then(|| format!("host {host} has the databases {databases:?} for\n{map}"))
         })
     }
 }

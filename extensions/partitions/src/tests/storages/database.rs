@@ -19,7 +19,11 @@ use crate::shard::transfer::Step;
 use crate::shard::{Shard, database};
 use crate::tests::table::{Append, Lookup};
 
-const AT: ApplyContext = ApplyContext { index: Index(1), offset: 0, time: LogTime(9) };
+const AT: ApplyContext = ApplyContext {
+    index: Index(1),
+    offset: 0,
+    time: LogTime(9),
+};
 /// The records of the shard that [`opened`] returns, as an earlier program wrote them.
 const STORED_RECORDS: [(u32, &[u8]); 2] = [
     (u32::MAX, include_bytes!("../data/a999b19a/head")),
@@ -27,22 +31,43 @@ const STORED_RECORDS: [(u32, &[u8]); 2] = [
 ];
 
 fn once_command() -> Bytes {
-    let append = DiskCommand::Append(Append(vec!["m".into()], 1)).into_bytes().unwrap();
-    once_bytes(RequestId { client: 5, sequence: 6, acknowledged: 2, issued_ms: 8 }, &append).unwrap()
+    let append = DiskCommand::Append(Append(vec!["m".into()], 1))
+        .into_bytes()
+        .unwrap();
+    once_bytes(
+        RequestId {
+            client: 5,
+            sequence: 6,
+            acknowledged: 2,
+            issued_ms: 8,
+        },
+        &append,
+    )
+    .unwrap()
 }
 
 /// Opens a shard for all keys, with a value at `m` from an exactly-once command.
 fn opened(root: &Path) -> Arc<dyn Database<Shard<Disk>>> {
     let disk = Arc::new(Directories::new(root, Arc::new(DiskTable::open)).unwrap());
-    let database = database::open(disk.open(FIRST, false).unwrap(), disk).unwrap().database().unwrap();
-    commit(&*database, [step_bytes(&Step::Open(all())).unwrap(), once_command()]);
+    let database = database::open(disk.open(FIRST, false).unwrap(), disk)
+        .unwrap()
+        .database()
+        .unwrap();
+    commit(
+        &*database,
+        [step_bytes(&Step::Open(all())).unwrap(), once_command()],
+    );
     database
 }
 
 fn commit<const N: usize>(database: &dyn Database<Shard<Disk>>, commands: [Bytes; N]) {
-    let mut commands = commands.into_iter().map(|bytes| ShardCommand::decode(bytes).unwrap());
+    let mut commands = commands
+        .into_iter()
+        .map(|bytes| ShardCommand::decode(bytes).unwrap());
     let committed = database.commit(1, &mut |execute| {
-        commands.try_for_each(|command| execute(AT, command).map(drop)).map(|()| Vec::new())
+        commands
+            .try_for_each(|command| execute(AT, command).map(drop))
+            .map(|()| Vec::new())
     });
     committed.unwrap();
 }
@@ -53,14 +78,27 @@ fn query_overlapping_release_is_rejected() {
     let database = opened(root.path());
     let view = database.view();
     let query = || {
-        view.query(ShardQuery::decode(query_bytes(&Lookup::Last("m".into()), None, false).unwrap()).unwrap())
+        view.query(
+            ShardQuery::decode(query_bytes(&Lookup::Last("m".into()), None, false).unwrap())
+                .unwrap(),
+        )
     };
     assert_eq!(query(), Reply::Done([("m".into(), vec![1])].into()));
-    let steps = [Step::Seal { at: "i".into(), to: SECOND_GROUP }, Step::Release(SECOND_GROUP)];
+    let steps = [
+        Step::Seal {
+            at: "i".into(),
+            to: SECOND_GROUP,
+        },
+        Step::Release(SECOND_GROUP),
+    ];
     commit(&*database, steps.map(|step| step_bytes(&step).unwrap()));
     assert_eq!(query(), Reply::Elsewhere);
     mutation::ON.set(Some("shard/read-during-release"));
-    assert_eq!(query(), Reply::Done([].into()), "without the check, the key seems to be missing");
+    assert_eq!(
+        query(),
+        Reply::Done([].into()),
+        "without the check, the key seems to be missing"
+    );
     mutation::ON.set(None);
 }
 
@@ -79,11 +117,19 @@ fn open_stored_records_recognizes_retry() {
     let disk = Arc::new(Directories::new(root.path(), Arc::new(DiskTable::open)).unwrap());
     let state = disk.open(FIRST, false).unwrap();
     let records = STORED_RECORDS.map(|(key, bytes)| (key, bytes.to_vec()));
-    state.database().unwrap().commit(1, &mut |_| Ok(records.to_vec())).unwrap();
+    state
+        .database()
+        .unwrap()
+        .commit(1, &mut |_| Ok(records.to_vec()))
+        .unwrap();
     let database = database::open(state, disk).unwrap().database().unwrap();
     commit(&*database, [once_command()]);
     assert_eq!(database.view().span(), Some(&all()));
-    assert_eq!(database.view().state().rows(&all().bounds()).unwrap(), [].into(), "the retry has no effect");
+    assert_eq!(
+        database.view().state().rows(&all().bounds()).unwrap(),
+        [].into(),
+        "the retry has no effect"
+    );
 }
 
 #[test]
@@ -92,7 +138,11 @@ fn repeated_start_without_log_keeps_only_used_database_as_orphan() {
     opened(root.path()).flush(AT.index).unwrap();
     let disk = Directories::new(root.path(), Arc::new(DiskTable::open)).unwrap();
     (0..3).for_each(|_| drop(disk.open(FIRST, false).unwrap()));
-    let orphans = [1, 2].map(|number| root.path().join(format!("orphan-{}-{number}", FIRST.0)).exists());
+    let orphans = [1, 2].map(|number| {
+        root.path()
+            .join(format!("orphan-{}-{number}", FIRST.0))
+            .exists()
+    });
     assert_eq!(orphans, [true, false]);
 }
 

@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex};
 use consensus_api::Payload;
 use node::{ApplyBatch, DiskError, DiskQueryable, DiskStateMachine, Export};
 use redb::{
-    BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition,
-    WriteTransaction,
+    BackendError, Database, Durability, ReadableDatabase, ReadableTable, StorageBackend,
+    TableDefinition, WriteTransaction,
 };
 use serde::{Deserialize, Serialize};
 
@@ -41,7 +41,12 @@ impl DiskTable {
     pub(crate) fn open(directory: &Path) -> Result<Self, DiskError> {
         let path = directory.join("table.redb");
         let (is_new, mut options) = (!path.exists(), File::options());
-        let file = options.read(true).write(true).create(true).truncate(false).open(path)?;
+        let file = options
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(path)?;
         let file = KillableFile(Arc::new(Mutex::new(Some(file))));
         let database = Database::builder().create_with_backend(file.clone())?;
         if is_new {
@@ -55,8 +60,9 @@ impl DiskTable {
 
     pub(crate) fn rows(&self, range: &KeyRange) -> Result<Rows, DiskError> {
         let table = self.database.begin_read()?.open_table(ROWS)?;
-        let rows =
-            table.range(range.as_bounds())?.map(|row| row.map(|it| (it.0.value().into(), it.1.value())));
+        let rows = table
+            .range(range.as_bounds())?
+            .map(|row| row.map(|it| (it.0.value().into(), it.1.value())));
         Ok(rows.collect::<Result<_, _>>()?)
     }
 }
@@ -72,14 +78,17 @@ fn execute(transaction: &WriteTransaction, command: DiskCommand) -> Result<usize
     match command {
         DiskCommand::Append(Append(keys, value)) => {
             for key in keys {
-                let mut values = table.get(key.as_ref())?.map_or_else(Vec::new, |values| values.value());
+                let mut values = table
+                    .get(key.as_ref())?
+                    .map_or_else(Vec::new, |values| values.value());
                 position.get_or_insert(values.len());
                 values.push(value);
                 table.insert(key.as_ref(), values)?;
             }
         }
         DiskCommand::Insert(rows) => {
-            rows.iter().try_for_each(|(key, values)| table.insert(key.as_ref(), values).map(drop))?;
+            rows.iter()
+                .try_for_each(|(key, values)| table.insert(key.as_ref(), values).map(drop))?;
         }
         DiskCommand::Delete(range) => table.retain_in(range.as_bounds(), |_, _| false)?,
         DiskCommand::Oversized => unreachable!("the command cannot be encoded"),
@@ -135,7 +144,11 @@ impl DiskQueryable for DiskTable {
 
 impl DiskPartition for DiskTable {
     fn keys(command: &DiskCommand) -> impl IntoIterator<Item = impl AsRef<[u8]>> {
-        let keys: &[Key] = if let DiskCommand::Append(Append(keys, _)) = command { keys } else { &[] };
+        let keys: &[Key] = if let DiskCommand::Append(Append(keys, _)) = command {
+            keys
+        } else {
+            &[]
+        };
         keys
     }
 
@@ -143,7 +156,11 @@ impl DiskPartition for DiskTable {
         Table::query_keys(lookup)
     }
 
-    fn copy_range(&self, range: &KeyRange, bytes_max: usize) -> Result<Option<Page<DiskCommand>>, DiskError> {
+    fn copy_range(
+        &self,
+        range: &KeyRange,
+        bytes_max: usize,
+    ) -> Result<Option<Page<DiskCommand>>, DiskError> {
         let (mut rest, mut page, mut bytes) = (self.rows(range)?, Rows::new(), 0);
         while bytes < bytes_max
             && let Some((key, values)) = rest.pop_first()
@@ -152,10 +169,19 @@ impl DiskPartition for DiskTable {
             page.insert(key, values);
         }
         let next = rest.into_keys().next();
-        if page.get(OVERSIZED_KEY.as_bytes()).is_some_and(|values| values.len() == 1) {
-            return Ok(Some(Page { command: DiskCommand::Oversized, next }));
+        if page
+            .get(OVERSIZED_KEY.as_bytes())
+            .is_some_and(|values| values.len() == 1)
+        {
+            return Ok(Some(Page {
+                command: DiskCommand::Oversized,
+                next,
+            }));
         }
-        Ok((!page.is_empty()).then(|| Page { command: DiskCommand::Insert(page), next }))
+        Ok((!page.is_empty()).then(|| Page {
+            command: DiskCommand::Insert(page),
+            next,
+        }))
     }
 
     fn delete_range(range: KeyRange) -> DiskCommand {
@@ -168,9 +194,17 @@ impl DiskPartition for DiskTable {
 struct KillableFile(Arc<Mutex<Option<File>>>);
 
 impl KillableFile {
-    fn with<T>(&self, operation: impl FnOnce(&mut File) -> io::Result<T>) -> Result<T, BackendError> {
+    fn with<T>(
+        &self,
+        operation: impl FnOnce(&mut File) -> io::Result<T>,
+    ) -> Result<T, BackendError> {
         let killed = || Err(io::Error::other("the process was killed"));
-        self.0.lock().unwrap().as_mut().map_or_else(killed, operation).map_err(BackendError::Io)
+        self.0
+            .lock()
+            .unwrap()
+            .as_mut()
+            .map_or_else(killed, operation)
+            .map_err(BackendError::Io)
     }
 }
 
@@ -180,7 +214,10 @@ impl StorageBackend for KillableFile {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
-        self.with(|file| file.seek(SeekFrom::Start(offset)).and_then(|_| file.read_exact(out)))
+        self.with(|file| {
+            file.seek(SeekFrom::Start(offset))
+                .and_then(|_| file.read_exact(out))
+        })
     }
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
@@ -192,6 +229,9 @@ impl StorageBackend for KillableFile {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
-        self.with(|file| file.seek(SeekFrom::Start(offset)).and_then(|_| file.write_all(data)))
+        self.with(|file| {
+            file.seek(SeekFrom::Start(offset))
+                .and_then(|_| file.write_all(data))
+        })
     }
 }

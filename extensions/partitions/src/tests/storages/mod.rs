@@ -56,7 +56,11 @@ fn all() -> Span {
 }
 
 /// Retries each request on `host`, and returns the outcomes.
-fn retry_all<S: Storage>(cluster: &mut Cluster<S>, host: u64, requests: &[Request]) -> Vec<Once<usize>> {
+fn retry_all<S: Storage>(
+    cluster: &mut Cluster<S>,
+    host: u64,
+    requests: &[Request],
+) -> Vec<Once<usize>> {
     let requests = requests.to_vec();
     cluster.world.run_ok_on(host, async move |actor| {
         let mut outcomes = Vec::new();
@@ -80,15 +84,24 @@ pub(super) fn retries<S: Storage>() -> Violations {
     }
     cluster.restart_all();
     let mut outcomes = retry_all(&mut cluster, 2, &requests);
-    cluster.world.run_ok_on(4, async |actor| actor.partitions.split("i").await);
+    cluster
+        .world
+        .run_ok_on(4, async |actor| actor.partitions.split("i").await);
     outcomes.extend(retry_all(&mut cluster, 4, &requests));
-    let apart = cluster.world.run_ok_on(4, async |actor| Ok(actor.write_once(&["a", "m"]).await.err()));
-    cluster.world.run_ok_on(4, async |actor| actor.partitions.move_replica(FIRST, 1, 4).await);
+    let apart = cluster.world.run_ok_on(4, async |actor| {
+        Ok(actor.write_once(&["a", "m"]).await.err())
+    });
+    cluster.world.run_ok_on(4, async |actor| {
+        actor.partitions.move_replica(FIRST, 1, 4).await
+    });
     outcomes.extend(retry_all(&mut cluster, 4, &requests));
     let violations = cluster.finish();
     let is_as_expected =
         apart == Some(Error::Apart) && outcomes == vec![Once::Applied(0); 3 * requests.len()];
-    assert!(is_as_expected || !violations.is_empty(), "{apart:?} {outcomes:?}");
+    assert!(
+        is_as_expected || !violations.is_empty(),
+        "{apart:?} {outcomes:?}"
+    );
     violations
 }
 
@@ -96,13 +109,19 @@ pub(super) fn expired_retry<S: Storage>() -> Violations {
     let (mut cluster, requests) = Cluster::<S>::filled(2, 1);
     cluster.world.sim.run_for(301 * SECOND);
     let (outcomes, violations) = (retry_all(&mut cluster, 1, &requests[..1]), cluster.finish());
-    assert!(matches!(outcomes[..], [Once::Untimely { .. }]) || !violations.is_empty(), "{outcomes:?}");
+    assert!(
+        matches!(outcomes[..], [Once::Untimely { .. }]) || !violations.is_empty(),
+        "{outcomes:?}"
+    );
     violations
 }
 
 /// Starts a split at `i`, and waits until host 1 has applied the seal.
 fn until_sealed<S: Storage>(cluster: &mut Cluster<S>) {
-    cluster.world.sim.spawn(1, async |actor, _| actor.partitions.split("i").await);
+    cluster
+        .world
+        .sim
+        .spawn(1, async |actor, _| actor.partitions.split("i").await);
     cluster.world.sim.run_until(TIMEOUT, |sim| {
         sim.app(1).unwrap().partitions.map().stage(SECOND_GROUP) == Some(Stage::Opening)
     });
@@ -119,9 +138,16 @@ pub(super) fn export_of_sealed_half<S: Storage>() -> Violations {
     until_sealed(&mut cluster);
     for host in cluster.world.sim.nodes() {
         let until = cluster.world.sim.now() + SECOND / 2;
-        cluster.world.fault_state.replica_faults.set(host, SECOND_GROUP, ReplicaFault::Stalled, until);
+        cluster.world.fault_state.replica_faults.set(
+            host,
+            SECOND_GROUP,
+            ReplicaFault::Stalled,
+            until,
+        );
     }
-    let backup = cluster.world.run_ok_on(4, async |actor| actor.back_up().await);
+    let backup = cluster
+        .world
+        .run_ok_on(4, async |actor| actor.back_up().await);
     let violations = cluster.finish();
     assert!(backup.len() == 2 || !violations.is_empty(), "{backup:?}");
     violations
@@ -137,7 +163,11 @@ fn backup_of_two_ranges<S: Storage>() -> (Backup, Rows) {
 }
 
 /// Imports the first `chunks_max` chunks of each image, and loads the complete images.
-async fn send_images<S: Storage>(actor: &Actor<S>, backup: Backup, chunks_max: usize) -> Result<(), Error> {
+async fn send_images<S: Storage>(
+    actor: &Actor<S>,
+    backup: Backup,
+    chunks_max: usize,
+) -> Result<(), Error> {
     for (image, chunks) in backup {
         import::begin(actor.router(), IMPORT, &image.span).await?;
         for (number, chunk) in (0..).zip(chunks).take(chunks_max) {
@@ -151,7 +181,8 @@ async fn send_images<S: Storage>(actor: &Actor<S>, backup: Backup, chunks_max: u
 }
 
 fn import_with_power_loss<S: Storage>() -> Violations {
-    let ((backup, rows), mut target) = (backup_of_two_ranges::<S>(), Cluster::<S>::new(5, 4, false));
+    let ((backup, rows), mut target) =
+        (backup_of_two_ranges::<S>(), Cluster::<S>::new(5, 4, false));
     let first_attempt = backup.clone();
     target.world.run_ok_on(4, async |actor| {
         actor.partitions.ready().await?;
@@ -163,14 +194,29 @@ fn import_with_power_loss<S: Storage>() -> Violations {
         let spans: Vec<Span> = backup.iter().map(|(image, _)| image.span.clone()).collect();
         let stage = import::begin(actor.router(), IMPORT, &spans[1]).await;
         assert_eq!(stage, Ok(ImportStage::Receiving { chunks: 1 }));
-        assert_refused(import::begin(actor.router(), IMPORT + 1, &spans[1]).await, "another import");
-        assert_refused(import::open(actor.router(), IMPORT, &spans[1]).await, "has not loaded");
+        assert_refused(
+            import::begin(actor.router(), IMPORT + 1, &spans[1]).await,
+            "another import",
+        );
+        assert_refused(
+            import::open(actor.router(), IMPORT, &spans[1]).await,
+            "has not loaded",
+        );
         send_images(&actor, backup, usize::MAX).await?;
-        assert!(matches!(actor.scan().await, Err(Error::Unavailable { .. })), "the partitions are fenced");
+        assert!(
+            matches!(actor.scan().await, Err(Error::Unavailable { .. })),
+            "the partitions are fenced"
+        );
         for span in &spans {
             assert_eq!(import::open(actor.router(), IMPORT, span).await, Ok(true));
-            assert_eq!(import::open(actor.router(), IMPORT + 1, span).await, Ok(false));
-            assert_eq!(import::begin(actor.router(), IMPORT, span).await, Ok(ImportStage::Opened));
+            assert_eq!(
+                import::open(actor.router(), IMPORT + 1, span).await,
+                Ok(false)
+            );
+            assert_eq!(
+                import::begin(actor.router(), IMPORT, span).await,
+                Ok(ImportStage::Opened)
+            );
             assert_eq!(import::abort(actor.router(), IMPORT, span).await, Ok(true));
         }
         actor.scan().await
@@ -182,22 +228,36 @@ fn import_with_power_loss<S: Storage>() -> Violations {
 
 #[track_caller]
 fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Error>, words: &str) {
-    assert!(matches!(&outcome, Err(Error::Refused { reason }) if reason.contains(words)), "{outcome:?}");
+    assert!(
+        matches!(&outcome, Err(Error::Refused { reason }) if reason.contains(words)),
+        "{outcome:?}"
+    );
 }
 
 /// A command is applied after the importer has found the partition empty. An abort must not delete its value.
 pub(super) fn write_before_fence<S: Storage>() -> Violations {
     let mut cluster = Cluster::<S>::new(6, 1, false);
     let fenced = cluster.world.run_ok_on(1, async |actor| {
-        let (router, step) = (actor.router(), |step| Step::Import { id: IMPORT, span: all(), step });
+        let (router, step) = (actor.router(), |step| Step::Import {
+            id: IMPORT,
+            span: all(),
+            step,
+        });
         actor.partitions.ready().await?;
-        let Progress::Watching(index) = router.send_step(FIRST, &step(ImportStep::Watch)).await? else {
+        let Progress::Watching(index) = router.send_step(FIRST, &step(ImportStep::Watch)).await?
+        else {
             panic!()
         };
         actor.write_once(&["a"]).await?;
-        let fenced = router.send_step(FIRST, &step(ImportStep::Fence(index))).await;
+        let fenced = router
+            .send_step(FIRST, &step(ImportStep::Fence(index)))
+            .await;
         import::abort(router, IMPORT, &all()).await?;
-        Ok((fenced, import::begin(router, IMPORT, &all()).await, import::abort(router, IMPORT, &all()).await))
+        Ok((
+            fenced,
+            import::begin(router, IMPORT, &all()).await,
+            import::abort(router, IMPORT, &all()).await,
+        ))
     });
     let violations = cluster.finish();
     if violations.is_empty() {
@@ -212,18 +272,31 @@ fn damaged_image<S: Storage>() -> Violations {
     target.world.run_ok_on(1, async move |actor| {
         let (router, (image, chunks)) = (actor.router(), &backup[0]);
         actor.partitions.ready().await?;
-        assert_refused(import::begin(router, IMPORT, &image.span).await, "the same partitions");
+        assert_refused(
+            import::begin(router, IMPORT, &image.span).await,
+            "the same partitions",
+        );
         actor.partitions.split("i").await?;
         import::begin(router, IMPORT, &image.span).await?;
-        assert_refused(import::write(router, IMPORT, image, 1, chunks[1].clone()).await, "needs chunk 0");
+        assert_refused(
+            import::write(router, IMPORT, image, 1, chunks[1].clone()).await,
+            "needs chunk 0",
+        );
         import::write(router, IMPORT, image, 0, chunks[0].clone()).await?;
         assert_refused(import::load(router, IMPORT, image).await, "chunks");
         import::abort(router, IMPORT, &image.span).await?;
         // The image of another service has a valid checksum.
         let foreign = vec![Bytes::from_static(&[0xff; 3])];
-        let described = crate::image::Spool::in_memory(foreign.clone()).image(image.span.clone(), 0);
-        let described = crate::image::Image { is_on_disk: image.is_on_disk, ..described };
-        assert_refused(send_images(&actor, vec![(described, foreign)], 1).await, "cannot import");
+        let described =
+            crate::image::Spool::in_memory(foreign.clone()).image(image.span.clone(), 0);
+        let described = crate::image::Image {
+            is_on_disk: image.is_on_disk,
+            ..described
+        };
+        assert_refused(
+            send_images(&actor, vec![(described, foreign)], 1).await,
+            "cannot import",
+        );
         assert_eq!(import::abort(router, IMPORT, &image.span).await, Ok(false));
         assert_eq!(import::open(router, IMPORT, &image.span).await, Ok(false));
         assert_eq!(actor.scan().await?, Rows::new());
@@ -239,15 +312,45 @@ pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
     cluster.world.run_ok_on(1, async |actor| {
         let append = Append(vec![Key::from("q"); 150], u64::from(u8::MAX));
         actor.partitions.propose(S::command(append)).await?;
-        Ok(actor.partitions.context().replica(FIRST).unwrap().transfer_leadership(Some(NodeId(1))).await?)
+        Ok(actor
+            .partitions
+            .context()
+            .replica(FIRST)
+            .unwrap()
+            .transfer_leadership(Some(NodeId(1)))
+            .await?)
     });
     until_sealed(&mut cluster);
-    if cluster.world.sim.app(1).unwrap().partitions.context().is_on_disk {
+    if cluster
+        .world
+        .sim
+        .app(1)
+        .unwrap()
+        .partitions
+        .context()
+        .is_on_disk
+    {
         let manifest = Manifest::of(Span::Range(KeyRange::starting_at("i")), 0, &[]);
-        let last = Step::TakePage { start: "r".into(), next: None, manifest, offset: 0, bytes: Bytes::new() };
-        cluster.world.run_ok_on(1, async move |actor| actor.router().send_step(SECOND_GROUP, &last).await);
+        let last = Step::TakePage {
+            start: "r".into(),
+            next: None,
+            manifest,
+            offset: 0,
+            bytes: Bytes::new(),
+        };
+        cluster.world.run_ok_on(1, async move |actor| {
+            actor.router().send_step(SECOND_GROUP, &last).await
+        });
     }
-    cluster.world.sim.app(1).unwrap().partitions.context().replicas_mut().remove(&SECOND_GROUP);
+    cluster
+        .world
+        .sim
+        .app(1)
+        .unwrap()
+        .partitions
+        .context()
+        .replicas_mut()
+        .remove(&SECOND_GROUP);
     let faults = NetworkFaults {
         lost_one_in: 8,
         late_one_in: 3,
@@ -255,10 +358,18 @@ pub(super) fn split_with_lost_chunks<S: Storage>() -> Violations {
         ..NetworkFaults::RELIABLE
     };
     cluster.world.sim.set_network_faults(faults);
-    cluster.world.sim.run_until(TIMEOUT, |sim| sim.app(1).unwrap().partitions.map().is_settled());
-    cluster.world.sim.set_network_faults(NetworkFaults::RELIABLE);
+    cluster.world.sim.run_until(TIMEOUT, |sim| {
+        sim.app(1).unwrap().partitions.map().is_settled()
+    });
+    cluster
+        .world
+        .sim
+        .set_network_faults(NetworkFaults::RELIABLE);
     let violations = cluster.finish();
-    let long_row = cluster.world.run_ok_on(2, async |actor| actor.scan().await).remove(&Key::from("q"));
+    let long_row = cluster
+        .world
+        .run_ok_on(2, async |actor| actor.scan().await)
+        .remove(&Key::from("q"));
     assert!(long_row.is_some_and(|row| row.len() == 150) || !violations.is_empty());
     violations
 }
@@ -267,13 +378,22 @@ fn sizes<S: Storage>() -> Violations {
     REPORTS_SIZE.set(false);
     let (mut cluster, _) = Cluster::<S>::filled(9, 1);
     cluster.world.run_ok_on(1, async |actor| {
-        let (replica, clock) = (actor.partitions.context().replica(FIRST).unwrap(), actor.partitions.clock());
+        let (replica, clock) = (
+            actor.partitions.context().replica(FIRST).unwrap(),
+            actor.partitions.clock(),
+        );
         let before = replica.size_bytes(clock.now()).await?;
         actor.write_once(&["e", "f", "g", "h"]).await?;
         let grown = replica.size_bytes(clock.now()).await?;
-        actor.partitions.split(replica.split_key().await?.unwrap()).await?;
+        actor
+            .partitions
+            .split(replica.split_key().await?.unwrap())
+            .await?;
         let halved = replica.size_bytes(clock.now()).await?;
-        assert!(before < grown && (grown / 3..grown * 2 / 3).contains(&halved), "{before} {grown} {halved}");
+        assert!(
+            before < grown && (grown / 3..grown * 2 / 3).contains(&halved),
+            "{before} {grown} {halved}"
+        );
         Ok(())
     });
     REPORTS_SIZE.set(true);
@@ -284,7 +404,10 @@ fn sizes<S: Storage>() -> Violations {
 fn interrupt_split_on_disk(seed: u64) -> bool {
     let (mut cluster, requests) = Cluster::<Disk>::filled(seed, 3);
     until_sealed(&mut cluster);
-    cluster.world.sim.run_for(SECOND / 100 * (seed * 7 % 20) as u32);
+    cluster
+        .world
+        .sim
+        .run_for(SECOND / 100 * (seed * 7 % 20) as u32);
     let was_in_progress = !cluster.world.map(1).is_settled();
     if seed.is_multiple_of(2) {
         cluster.restart_all();
@@ -293,13 +416,22 @@ fn interrupt_split_on_disk(seed: u64) -> bool {
         cluster.world.sim.run_for(4 * SECOND);
     }
     assert_no_violation(format_args!("seed {seed}"), cluster.finish());
-    assert_eq!(retry_all(&mut cluster, 1, &requests), vec![Once::Applied(0); requests.len()], "seed {seed}");
+    assert_eq!(
+        retry_all(&mut cluster, 1, &requests),
+        vec![Once::Applied(0); requests.len()],
+        "seed {seed}"
+    );
     was_in_progress
 }
 
 #[test]
 fn split_on_disk_interrupted_by_kills_loses_nothing() {
-    assert!(seeds(0..2).filter(|seed| interrupt_split_on_disk(*seed)).count() > 0);
+    assert!(
+        seeds(0..2)
+            .filter(|seed| interrupt_split_on_disk(*seed))
+            .count()
+            > 0
+    );
 }
 
 #[test]
@@ -307,13 +439,24 @@ fn replica_on_disk_without_log_keeps_old_database_as_orphan() {
     let (mut cluster, _) = Cluster::<Disk>::filled(10, 3);
     cluster.world.run_ok_on(3, async |actor| {
         // Only a flush makes the data of this database durable.
-        actor.partitions.context().replica(FIRST).unwrap().take_snapshot().await?;
+        actor
+            .partitions
+            .context()
+            .replica(FIRST)
+            .unwrap()
+            .take_snapshot()
+            .await?;
         actor.lose_log(FIRST).await;
         Ok(())
     });
     cluster.world.sim.kill(3);
     assert_no_violation("on disk", cluster.finish());
-    assert!(cluster.directory_of(NodeId(3)).join("orphan-1000000-1").is_dir());
+    assert!(
+        cluster
+            .directory_of(NodeId(3))
+            .join("orphan-1000000-1")
+            .is_dir()
+    );
 }
 
 fn check_random_faults<S: Storage>(seeds: Range<u64>, seconds: u32) {
@@ -326,7 +469,10 @@ fn check_random_faults<S: Storage>(seeds: Range<u64>, seconds: u32) {
         splits += cluster.world.map(1).partitions().len() - 1;
     }
     println!("{acknowledged} writes were acknowledged, {splits} ranges split");
-    assert!(acknowledged > 10 && splits > 0, "too few writes or splits have occurred");
+    assert!(
+        acknowledged > 10 && splits > 0,
+        "too few writes or splits have occurred"
+    );
 }
 
 #[test]
@@ -344,5 +490,10 @@ fn random_faults_on_both_storages_keep_properties() {
 #[test]
 #[ignore = "takes long"]
 fn split_on_disk_interrupted_at_many_points_loses_nothing() {
-    assert!(seeds(2..14).filter(|seed| interrupt_split_on_disk(*seed)).count() > 3);
+    assert!(
+        seeds(2..14)
+            .filter(|seed| interrupt_split_on_disk(*seed))
+            .count()
+            > 3
+    );
 }

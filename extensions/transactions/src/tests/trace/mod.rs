@@ -21,25 +21,39 @@ use crate::protocol::Leftovers;
 /// Waits until a tablet has unfinished work at a key other than its first, and splits the tablet at that key.
 fn split_model_at(world: &mut World, keys: fn(Leftovers) -> Vec<Bytes>) {
     let limit = world.scenario.time_unit() * 20;
-    world.sim.run_until(limit, |_| recorder::find_inner_key(keys).is_some());
-    recorder::find_inner_key(keys).into_iter().for_each(|at| world.model.split(&at));
+    world
+        .sim
+        .run_until(limit, |_| recorder::find_inner_key(keys).is_some());
+    recorder::find_inner_key(keys)
+        .into_iter()
+        .for_each(|at| world.model.split(&at));
 }
 
 /// Runs clients under faults, with splits, and returns the events.
 fn record(scenario: Scenario, bug: &'static str) -> Vec<Event> {
     mutation::ON.set(Some(bug));
     Recorder::start(CUTS.map(|cut| Bytes::copy_from_slice(&key(cut))));
-    let mut world = World::new(Scenario { is_hashed: false, ..scenario });
+    let mut world = World::new(Scenario {
+        is_hashed: false,
+        ..scenario
+    });
     world.start_clients(8);
     world.sim.run_for(scenario.time_unit() * 2);
     if scenario.backend == Backend::Model {
-        split_model_at(&mut world, |left| left.locks.into_iter().map(|lock| lock.key).collect());
         split_model_at(&mut world, |left| {
-            left.unsettled.into_iter().map(|it| it.attempt.name.primary).collect()
+            left.locks.into_iter().map(|lock| lock.key).collect()
+        });
+        split_model_at(&mut world, |left| {
+            left.unsettled
+                .into_iter()
+                .map(|it| it.attempt.name.primary)
+                .collect()
         });
     } else {
         for (host, at) in [(1, 2), (2, 6), (3, 10)] {
-            world.sim.spawn(host, async move |app, _| app.partitions?.split(&key(at)[..]).await.ok());
+            world.sim.spawn(host, async move |app, _| {
+                app.partitions?.split(&key(at)[..]).await.ok()
+            });
         }
         world.sim.run_for(scenario.time_unit() * 4);
     }
@@ -50,7 +64,12 @@ fn record(scenario: Scenario, bug: &'static str) -> Vec<Event> {
 
 fn write_trace(name: &str, scenario: Scenario, bug: &'static str) {
     let events = record(scenario, bug);
-    assert!(events.iter().any(|event| matches!(event, Event::Seal { .. })), "{name} has no split");
+    assert!(
+        events
+            .iter()
+            .any(|event| matches!(event, Event::Seal { .. })),
+        "{name} has no split"
+    );
     let module = tla::module(&events);
     if let Some(directory) = env::var_os("QUORATE_TRACES") {
         fs::write(Path::new(&directory).join(format!("{name}.tla")), module).unwrap();
@@ -58,11 +77,19 @@ fn write_trace(name: &str, scenario: Scenario, bug: &'static str) {
 }
 
 fn write_correct_trace(backend: Backend, seed: u64) {
-    write_trace(&format!("correct-{backend:?}-{seed}"), scenario(backend, seed), "");
+    write_trace(
+        &format!("correct-{backend:?}-{seed}"),
+        scenario(backend, seed),
+        "",
+    );
 }
 
 fn write_trace_with_bug(bug: &'static str) {
-    write_trace(&format!("bug-{}", bug.replace('/', "-")), scenario(Backend::Model, 0), bug);
+    write_trace(
+        &format!("bug-{}", bug.replace('/', "-")),
+        scenario(Backend::Model, 0),
+        bug,
+    );
 }
 
 #[test]
@@ -70,9 +97,12 @@ fn write_trace_with_bug(bug: &'static str) {
 fn few_traces_for_tlc_have_splits() {
     write_correct_trace(Backend::Model, 1);
     write_correct_trace(Backend::Raft, 4);
-    ["split/locks-lost", "coordinator/undecided-taken-for-aborted"]
-        .into_iter()
-        .for_each(write_trace_with_bug);
+    [
+        "split/locks-lost",
+        "coordinator/undecided-taken-for-aborted",
+    ]
+    .into_iter()
+    .for_each(write_trace_with_bug);
 }
 
 #[test]

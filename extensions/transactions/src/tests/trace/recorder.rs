@@ -13,7 +13,9 @@ use quorate_partitions::Partition;
 
 use crate::Tablet;
 use crate::name::{Attempt, TransactionName};
-use crate::protocol::{Answer, Command, Keys, Leftovers, Query, Reply, Resolution, Row, Step, Verdict};
+use crate::protocol::{
+    Answer, Command, Keys, Leftovers, Query, Reply, Resolution, Row, Step, Verdict,
+};
 use crate::time::HybridTime;
 
 thread_local! {
@@ -136,7 +138,11 @@ pub(super) fn find_inner_key(keys: fn(Leftovers) -> Vec<Bytes>) -> Option<Bytes>
         other => panic!("{other:?}"),
     };
     with_recorder(|Recorder { groups, .. }| {
-        groups.values().map(leftovers).flat_map(keys).find(|key| !groups.contains_key(key))
+        groups
+            .values()
+            .map(leftovers)
+            .flat_map(keys)
+            .find(|key| !groups.contains_key(key))
     })?
 }
 
@@ -148,21 +154,40 @@ fn verdict(tablet: &Tablet, attempt: &Attempt) -> Option<Verdict> {
 }
 
 fn has_decision(tablet: &Tablet, name: &TransactionName) -> bool {
-    let any = Attempt { name: name.clone(), number: 0 };
-    matches!(verdict(tablet, &any), Some(Verdict::Committed(_) | Verdict::Withdrawn))
+    let any = Attempt {
+        name: name.clone(),
+        number: 0,
+    };
+    matches!(
+        verdict(tablet, &any),
+        Some(Verdict::Committed(_) | Verdict::Withdrawn)
+    )
 }
 
 /// Returns the creation timestamp below which names have expired.
 fn floor(tablet: &Tablet) -> HybridTime {
-    let oldest = TransactionName { created_at: HybridTime::ZERO, nonce: 0, primary: Bytes::new() };
-    match verdict(tablet, &Attempt { name: oldest, number: 0 }) {
+    let oldest = TransactionName {
+        created_at: HybridTime::ZERO,
+        nonce: 0,
+        primary: Bytes::new(),
+    };
+    match verdict(
+        tablet,
+        &Attempt {
+            name: oldest,
+            number: 0,
+        },
+    ) {
         Some(Verdict::Forgotten { floor }) => floor,
         _ => HybridTime::ZERO,
     }
 }
 
 fn closed(tablet: &Tablet) -> HybridTime {
-    match tablet.query(Query::Read { keys: Vec::new(), moment: None }) {
+    match tablet.query(Query::Read {
+        keys: Vec::new(),
+        moment: None,
+    }) {
         Answer::Rows { closed, .. } => closed,
         other => panic!("{other:?}"),
     }
@@ -174,29 +199,54 @@ fn contents(group: usize, tablet: &Tablet, names: &BTreeSet<TransactionName>) ->
         Answer::Locks(locks) => locks.into_iter().map(|lock| lock.held_key.holder).collect(),
         other => panic!("{other:?}"),
     };
-    let decided = names.iter().filter(|name| has_decision(tablet, name)).cloned().collect();
-    Event::Contents { group, holders, decided }
+    let decided = names
+        .iter()
+        .filter(|name| has_decision(tablet, name))
+        .cloned()
+        .collect();
+    Event::Contents {
+        group,
+        holders,
+        decided,
+    }
 }
 
 impl Recorder {
     /// Starts to record empty partitions that are divided at `cuts`.
     pub(super) fn start(cuts: impl IntoIterator<Item = Bytes>) {
         let cuts: Vec<Bytes> = [Bytes::new()].into_iter().chain(cuts).collect();
-        let group =
-            |number| Group { number, tablet: Tablet::default(), position: (Index::ZERO, 0), sealed_by: None };
+        let group = |number| Group {
+            number,
+            tablet: Tablet::default(),
+            position: (Index::ZERO, 0),
+            sealed_by: None,
+        };
         let groups = cuts.iter().cloned().zip((1..).map(group)).collect();
-        RECORDER.set(Some(Self { groups, events: vec![Event::Start { cuts }], ..Self::default() }));
+        RECORDER.set(Some(Self {
+            groups,
+            events: vec![Event::Start { cuts }],
+            ..Self::default()
+        }));
     }
 
     /// Returns the events. Panics if the recorder has missed a command.
     pub(super) fn stop() -> Vec<Event> {
-        let Self { events, divergence, .. } = RECORDER.take().expect("the recorder was started");
-        assert_eq!(divergence, None, "the state of a replica differs from the recorded state");
+        let Self {
+            events, divergence, ..
+        } = RECORDER.take().expect("the recorder was started");
+        assert_eq!(
+            divergence, None,
+            "the state of a replica differs from the recorded state"
+        );
         events
     }
 
     /// Returns the first key of the partition that has all `keys`, if `replica` has the newest state of that partition.
-    fn find<'a>(&self, replica: &Tablet, mut keys: impl Iterator<Item = &'a Bytes>) -> Option<Bytes> {
+    fn find<'a>(
+        &self,
+        replica: &Tablet,
+        mut keys: impl Iterator<Item = &'a Bytes>,
+    ) -> Option<Bytes> {
         let group_of = |key: &Bytes| self.groups.range(..=key.clone()).next_back();
         let (start, group) = group_of(keys.next()?)?;
         let has_all_keys = keys.all(|key| group_of(key).is_some_and(|(other, _)| other == start));
@@ -205,24 +255,51 @@ impl Recorder {
 
     /// Records the end of the splits of which `is_complete` is true. A tablet sees no step of a split after the seal.
     fn open(&mut self, is_complete: impl Fn(&Bytes, usize) -> bool) {
-        for (start, Group { number, tablet, sealed_by, .. }) in &mut self.groups {
-            let Some(group) = sealed_by.take_if(|old| is_complete(start, *old)) else { continue };
-            self.events
-                .extend([Event::Open { group, new: *number }, contents(*number, tablet, &self.decided)]);
+        for (
+            start,
+            Group {
+                number,
+                tablet,
+                sealed_by,
+                ..
+            },
+        ) in &mut self.groups
+        {
+            let Some(group) = sealed_by.take_if(|old| is_complete(start, *old)) else {
+                continue;
+            };
+            self.events.extend([
+                Event::Open {
+                    group,
+                    new: *number,
+                },
+                contents(*number, tablet, &self.decided),
+            ]);
         }
     }
 
     fn apply(&mut self, replica: &Tablet, at: ApplyContext, command: &Command) {
         let is_next = |start: &Bytes| self.groups[start].position <= (at.index, at.offset);
         let Some(start) = self.find(replica, command.keys()).filter(is_next) else {
-            if !self.applied.iter().rev().any(|earlier| earlier.0 == at && earlier.1 == *command) {
-                self.divergence.get_or_insert_with(|| format!("{command:?}"));
+            if !self
+                .applied
+                .iter()
+                .rev()
+                .any(|earlier| earlier.0 == at && earlier.1 == *command)
+            {
+                self.divergence
+                    .get_or_insert_with(|| format!("{command:?}"));
             }
             return;
         };
         self.applied.push((at, command.clone()));
         self.open(|new, _| *new == start);
-        let Group { number, tablet, position, .. } = self.groups.get_mut(&start).unwrap();
+        let Group {
+            number,
+            tablet,
+            position,
+            ..
+        } = self.groups.get_mut(&start).unwrap();
         *position = (at.index, at.offset);
         let reply = tablet.apply(at, command.clone());
         let (group, after) = (*number, tablet.clone());
@@ -238,15 +315,22 @@ impl Recorder {
         command: Command,
         reply: Reply,
     ) {
-        let has_expired = |name: &&TransactionName| has_decision(before, name) && !has_decision(after, name);
+        let has_expired =
+            |name: &&TransactionName| has_decision(before, name) && !has_decision(after, name);
         let names: Vec<_> = self.decided.iter().filter(has_expired).cloned().collect();
         if !names.is_empty() || floor(before) != floor(after) {
-            self.events.push(Event::Expire { group, floor: floor(after), names });
+            self.events.push(Event::Expire {
+                group,
+                floor: floor(after),
+                names,
+            });
         }
         let mut time = closed(before);
         for resolution in command.resolutions {
             self.events.push(match resolution {
-                Resolution::Finish { attempt, committed, .. } => {
+                Resolution::Finish {
+                    attempt, committed, ..
+                } => {
                     time = time.max(committed.unwrap_or_default());
                     Event::Finish {
                         group,
@@ -262,38 +346,58 @@ impl Recorder {
         match &command.step {
             Step::Commit { attempt, .. } | Step::CommitIf { attempt, .. } => {
                 is_decided = verdict(after, attempt).is_some();
-                self.decided.extend(has_decision(after, &attempt.name).then(|| attempt.name.clone()));
+                self.decided
+                    .extend(has_decision(after, &attempt.name).then(|| attempt.name.clone()));
             }
             Step::Withdraw(name) => _ = self.decided.insert(name.clone()),
             _ => {}
         }
         match (&command.step, &reply) {
             (_, Reply::Prepared(prepared)) => time = *prepared,
-            (Step::Commit { .. } | Step::CommitIf { .. }, Reply::Decided(Verdict::Committed(commit))) => {
+            (
+                Step::Commit { .. } | Step::CommitIf { .. },
+                Reply::Decided(Verdict::Committed(commit)),
+            ) => {
                 time = time.max(commit.time);
             }
             _ => {}
         }
-        self.events.push(Event::Step { group, step: command.step, reply, is_decided });
+        self.events.push(Event::Step {
+            group,
+            step: command.step,
+            reply,
+            is_decided,
+        });
         if closed(after) != time {
-            self.events.push(Event::Close { group, time: closed(after) });
+            self.events.push(Event::Close {
+                group,
+                time: closed(after),
+            });
         }
     }
 
     /// Records the responses of replicas that do not lag.
     fn query(&mut self, replica: &Tablet, query: &Query) {
-        let Some(start) = self.find(replica, query.keys()) else { return };
+        let Some(start) = self.find(replica, query.keys()) else {
+            return;
+        };
         let group = self.groups[&start].number;
         let event = match (query, replica.query(query.clone())) {
-            (Query::Read { moment, .. }, Answer::Rows { rows, .. }) => {
-                Event::Read { group, timestamp: *moment, rows }
-            }
-            (Query::Scan(scan), Answer::Page(page)) => {
-                Event::Read { group, timestamp: scan.moment, rows: page.rows }
-            }
-            (Query::Verdict(attempt), Answer::Verdict(Some(verdict))) => {
-                Event::Verdict { group, attempt: attempt.clone(), verdict }
-            }
+            (Query::Read { moment, .. }, Answer::Rows { rows, .. }) => Event::Read {
+                group,
+                timestamp: *moment,
+                rows,
+            },
+            (Query::Scan(scan), Answer::Page(page)) => Event::Read {
+                group,
+                timestamp: scan.moment,
+                rows: page.rows,
+            },
+            (Query::Verdict(attempt), Answer::Verdict(Some(verdict))) => Event::Verdict {
+                group,
+                attempt: attempt.clone(),
+                verdict,
+            },
             _ => return,
         };
         self.open(|new, _| *new == start);
@@ -305,13 +409,19 @@ impl Recorder {
             return;
         }
         let Some(start) = self.find(replica, [&at].into_iter()) else {
-            self.divergence.get_or_insert_with(|| format!("the split at {at:?}"));
+            self.divergence
+                .get_or_insert_with(|| format!("the split at {at:?}"));
             return;
         };
         let (group, new) = (self.groups[&start].number, self.groups.len() + 1);
         self.open(|new, old| *new == start || old == group);
         let tablet = self.groups.get_mut(&start).unwrap().tablet.split_off(&at);
-        let half = Group { number: new, tablet, position: (Index::ZERO, 0), sealed_by: Some(group) };
+        let half = Group {
+            number: new,
+            tablet,
+            position: (Index::ZERO, 0),
+            sealed_by: Some(group),
+        };
         self.groups.insert(at.clone(), half);
         self.events.push(Event::Seal { group, at, new });
     }

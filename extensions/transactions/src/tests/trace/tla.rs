@@ -32,7 +32,10 @@ impl<T: Ord + Clone> Ranks<T> {
     }
 
     fn assign(&mut self) {
-        self.0.values_mut().zip(1..).for_each(|(rank, next)| *rank = next);
+        self.0
+            .values_mut()
+            .zip(1..)
+            .for_each(|(rank, next)| *rank = next);
     }
 }
 
@@ -67,7 +70,13 @@ pub(super) fn module(events: &[Event]) -> String {
     printer.values.assign();
     printer.lines.clear();
     events.iter().for_each(|event| printer.event(event));
-    let Printer { keys, cuts, groups, lines, .. } = printer;
+    let Printer {
+        keys,
+        cuts,
+        groups,
+        lines,
+        ..
+    } = printer;
     let (keys, cuts, lines) = (keys.0.len(), set(cuts), lines.join(",\n"));
     format!(
         "---- MODULE Recording ----\nEXTENDS Integers\nRecordedKeys == 1..{keys}\nRecordedGroups == 1..{groups}\n\
@@ -76,7 +85,14 @@ pub(super) fn module(events: &[Event]) -> String {
 }
 
 fn set(items: impl IntoIterator<Item = impl ToString>) -> String {
-    format!("{{{}}}", items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(", "))
+    format!(
+        "{{{}}}",
+        items
+            .into_iter()
+            .map(|item| item.to_string())
+            .collect::<Vec<_>>()
+            .join(", ")
+    )
 }
 
 const fn boolean(value: bool) -> &'static str {
@@ -85,11 +101,16 @@ const fn boolean(value: bool) -> &'static str {
 
 impl Printer {
     fn line(&mut self, op: &str, group: usize, fields: &str) {
-        self.lines.push(format!("[op |-> \"{op}\", group |-> {group}, {fields}]"));
+        self.lines
+            .push(format!("[op |-> \"{op}\", group |-> {group}, {fields}]"));
     }
 
     fn time(&mut self, time: HybridTime) -> i64 {
-        if time == HybridTime::ZERO { 0 } else { self.times.of(&time) }
+        if time == HybridTime::ZERO {
+            0
+        } else {
+            self.times.of(&time)
+        }
     }
 
     fn value(&mut self, value: Option<&Bytes>) -> i64 {
@@ -98,14 +119,19 @@ impl Printer {
 
     fn attempt(&mut self, Attempt { name, number }: &Attempt) -> String {
         let (primary, number) = (self.keys.of(&name.primary), self.numbers.of(number));
-        format!("[name |-> {}, primary |-> {primary}, number |-> {number}]", self.names.of(name))
+        format!(
+            "[name |-> {}, primary |-> {primary}, number |-> {number}]",
+            self.names.of(name)
+        )
     }
 
     fn verdict(&mut self, attempt: &Attempt, verdict: &Verdict) -> String {
         let (kind, number, time) = match verdict {
-            Verdict::Committed(commit) => {
-                ("committed", self.numbers.of(&commit.number), self.time(commit.time))
-            }
+            Verdict::Committed(commit) => (
+                "committed",
+                self.numbers.of(&commit.number),
+                self.time(commit.time),
+            ),
             Verdict::Aborted => ("aborted", 0, 0),
             Verdict::Withdrawn => ("withdrawn", 0, 0),
             Verdict::Forgotten { .. } => ("forgotten", 0, 0),
@@ -117,19 +143,38 @@ impl Printer {
     }
 
     fn keys_in(&self, range: &KeyRange) -> Vec<Bytes> {
-        self.keys.0.keys().filter(|key| range.contains(key)).cloned().collect()
+        self.keys
+            .0
+            .keys()
+            .filter(|key| range.contains(key))
+            .cloned()
+            .collect()
     }
 
     /// Returns the accesses of a step. A scanned range becomes a read of each key of the trace in that range.
     fn touches(&mut self, accesses: &[Access], conditions: &Conditions) -> BTreeMap<Bytes, Touch> {
-        let blind = Touch { time: NONE, value: NONE, write: NONE };
+        let blind = Touch {
+            time: NONE,
+            value: NONE,
+            write: NONE,
+        };
         let mut touches = BTreeMap::new();
         for Access { key, read, write } in accesses {
-            let write = write.as_ref().map_or(NONE, |Write(value)| self.value(value.as_ref()));
+            let write = write
+                .as_ref()
+                .map_or(NONE, |Write(value)| self.value(value.as_ref()));
             let touch = match *read {
                 None => Touch { write, ..blind },
-                Some(HybridTime::ZERO) => Touch { write, value: ABSENT, ..blind },
-                Some(time) => Touch { write, time: self.time(time), ..blind },
+                Some(HybridTime::ZERO) => Touch {
+                    write,
+                    value: ABSENT,
+                    ..blind
+                },
+                Some(time) => Touch {
+                    write,
+                    time: self.time(time),
+                    ..blind
+                },
             };
             touches.insert(key.clone(), touch);
         }
@@ -151,74 +196,160 @@ impl Printer {
     fn request(&mut self, touches: &BTreeMap<Bytes, Touch>, after: HybridTime) -> String {
         let accesses = set(touches.iter().map(|(key, Touch { time, value, write })| {
             let key = self.keys.of(key);
-            format!("[key |-> {key}, read |-> [time |-> {time}, value |-> {value}], write |-> {write}]")
+            format!(
+                "[key |-> {key}, read |-> [time |-> {time}, value |-> {value}], write |-> {write}]"
+            )
         }));
         format!("accesses |-> {accesses}, after |-> {}", self.time(after))
     }
 
-    fn row(&mut self, Row { key, version, intent }: &Row) -> String {
-        let time = if version.value.is_some() { self.time(version.time) } else { NONE };
+    fn row(
+        &mut self,
+        Row {
+            key,
+            version,
+            intent,
+        }: &Row,
+    ) -> String {
+        let time = if version.value.is_some() {
+            self.time(version.time)
+        } else {
+            NONE
+        };
         let (key, value) = (self.keys.of(key), self.value(version.value.as_ref()));
         let intents = set(intent.iter().map(|(holder, Write(value))| {
-            format!("<<{}, {}>>", self.attempt(holder), self.value(value.as_ref()))
+            format!(
+                "<<{}, {}>>",
+                self.attempt(holder),
+                self.value(value.as_ref())
+            )
         }));
-        format!("[key |-> {key}, read |-> [time |-> {time}, value |-> {value}], intents |-> {intents}]")
+        format!(
+            "[key |-> {key}, read |-> [time |-> {time}, value |-> {value}], intents |-> {intents}]"
+        )
     }
 
     fn event(&mut self, event: &Event) {
         let (op, group, fields) = match event {
             Event::Start { cuts } => {
-                (self.cuts, self.groups) = (cuts.iter().map(|cut| self.keys.of(cut)).collect(), cuts.len());
+                (self.cuts, self.groups) = (
+                    cuts.iter().map(|cut| self.keys.of(cut)).collect(),
+                    cuts.len(),
+                );
                 return;
             }
-            Event::Step { group, step, reply, is_decided } => {
+            Event::Step {
+                group,
+                step,
+                reply,
+                is_decided,
+            } => {
                 return self.step(*group, step, reply, *is_decided);
             }
-            Event::Expire { group, floor, names } => {
-                let lowest = TransactionName { created_at: *floor, nonce: 0, primary: Bytes::new() };
+            Event::Expire {
+                group,
+                floor,
+                names,
+            } => {
+                let lowest = TransactionName {
+                    created_at: *floor,
+                    nonce: 0,
+                    primary: Bytes::new(),
+                };
                 let names = set(names.iter().map(|name| self.names.of(name)));
-                ("Expire", group, format!("floor |-> {}, names |-> {names}", self.names.of(&lowest)))
+                (
+                    "Expire",
+                    group,
+                    format!("floor |-> {}, names |-> {names}", self.names.of(&lowest)),
+                )
             }
-            Event::Finish { group, attempt, committed: Some(time), .. } => (
+            Event::Finish {
+                group,
+                attempt,
+                committed: Some(time),
+                ..
+            } => (
                 "FinishCommit",
                 group,
-                format!("attempt |-> {}, time |-> {}", self.attempt(attempt), self.time(*time)),
+                format!(
+                    "attempt |-> {}, time |-> {}",
+                    self.attempt(attempt),
+                    self.time(*time)
+                ),
             ),
-            Event::Finish { group, attempt, committed: None, is_recorded } => {
+            Event::Finish {
+                group,
+                attempt,
+                committed: None,
+                is_recorded,
+            } => {
                 let attempt = self.attempt(attempt);
                 (
                     "FinishAbort",
                     group,
-                    format!("attempt |-> {attempt}, isRecorded |-> {}", boolean(*is_recorded)),
+                    format!(
+                        "attempt |-> {attempt}, isRecorded |-> {}",
+                        boolean(*is_recorded)
+                    ),
                 )
             }
-            Event::Settle { group, name } => ("Settle", group, format!("name |-> {}", self.names.of(name))),
-            Event::Close { group, time } => ("Close", group, format!("time |-> {}", self.time(*time))),
-            Event::Read { group, timestamp, rows } => {
-                let (is_newest, time) = (boolean(timestamp.is_none()), timestamp.unwrap_or(HybridTime::MAX));
+            Event::Settle { group, name } => {
+                ("Settle", group, format!("name |-> {}", self.names.of(name)))
+            }
+            Event::Close { group, time } => {
+                ("Close", group, format!("time |-> {}", self.time(*time)))
+            }
+            Event::Read {
+                group,
+                timestamp,
+                rows,
+            } => {
+                let (is_newest, time) = (
+                    boolean(timestamp.is_none()),
+                    timestamp.unwrap_or(HybridTime::MAX),
+                );
                 let rows = set(rows.iter().map(|row| self.row(row)));
                 (
                     "Read",
                     group,
-                    format!("isNewest |-> {is_newest}, time |-> {}, rows |-> {rows}", self.time(time)),
+                    format!(
+                        "isNewest |-> {is_newest}, time |-> {}, rows |-> {rows}",
+                        self.time(time)
+                    ),
                 )
             }
-            Event::Verdict { group, attempt, verdict } => ("Verdict", group, self.verdict(attempt, verdict)),
+            Event::Verdict {
+                group,
+                attempt,
+                verdict,
+            } => ("Verdict", group, self.verdict(attempt, verdict)),
             Event::Seal { group, at, new } => {
                 self.groups = *new;
                 let fields = format!("at |-> {}, new |-> {new}", self.keys.of(at));
-                ["BeginSplit", "Bootstrapped"].into_iter().for_each(|op| self.line(op, *group, &fields));
+                ["BeginSplit", "Bootstrapped"]
+                    .into_iter()
+                    .for_each(|op| self.line(op, *group, &fields));
                 ("Seal", group, fields)
             }
             Event::Open { group, new } => {
                 let fields = format!("new |-> {new}");
-                ["Take", "Release"].into_iter().for_each(|op| self.line(op, *group, &fields));
+                ["Take", "Release"]
+                    .into_iter()
+                    .for_each(|op| self.line(op, *group, &fields));
                 ("Opened", group, fields)
             }
-            Event::Contents { group, holders, decided } => {
+            Event::Contents {
+                group,
+                holders,
+                decided,
+            } => {
                 let holders = set(holders.iter().map(|holder| self.attempt(holder)));
                 let decided = set(decided.iter().map(|name| self.names.of(name)));
-                ("Contents", group, format!("holders |-> {holders}, decided |-> {decided}"))
+                (
+                    "Contents",
+                    group,
+                    format!("holders |-> {holders}, decided |-> {decided}"),
+                )
             }
         };
         self.line(op, *group, &fields);
@@ -229,31 +360,69 @@ impl Printer {
         let (none, no_ranges) = (Conditions::default(), &Vec::new());
         let (conditions, ranges) = match step {
             Step::PrepareIf { conditions, .. } => (&**conditions, no_ranges),
-            Step::CommitIf { conditions, prepared_ranges, .. } => (&**conditions, prepared_ranges),
+            Step::CommitIf {
+                conditions,
+                prepared_ranges,
+                ..
+            } => (&**conditions, prepared_ranges),
             _ => (&none, no_ranges),
         };
         if let Reply::Conflict(Some(lock)) = reply {
-            let fields =
-                format!("key |-> {}, holder |-> {}", self.keys.of(&lock.key), self.attempt(&lock.holder));
+            let fields = format!(
+                "key |-> {}, holder |-> {}",
+                self.keys.of(&lock.key),
+                self.attempt(&lock.holder)
+            );
             self.line("Blocked", group, &fields);
         }
         let (op, fields) = match (step, reply) {
             (
-                Step::Prepare { attempt, after, accesses } | Step::PrepareIf { attempt, after, accesses, .. },
+                Step::Prepare {
+                    attempt,
+                    after,
+                    accesses,
+                }
+                | Step::PrepareIf {
+                    attempt,
+                    after,
+                    accesses,
+                    ..
+                },
                 Reply::Prepared(time),
             ) => {
                 let touches = self.touches(accesses, conditions);
                 let (attempt, request) = (self.attempt(attempt), self.request(&touches, *after));
-                ("Prepare", format!("attempt |-> {attempt}, {request}, time |-> {}", self.time(*time)))
+                (
+                    "Prepare",
+                    format!(
+                        "attempt |-> {attempt}, {request}, time |-> {}",
+                        self.time(*time)
+                    ),
+                )
             }
-            (Step::Prepare { attempt, .. } | Step::PrepareIf { attempt, .. }, Reply::Decided(verdict)) => {
-                ("Verdict", self.verdict(attempt, verdict))
-            }
-            // A tablet rejects a name from the future without a record. The commit then counts as never sent.
-            (Step::Commit { .. } | Step::CommitIf { .. }, Reply::ClockAhead(_)) if !is_decided => return,
             (
-                Step::Commit { attempt, after, accesses, prepared, .. }
-                | Step::CommitIf { attempt, after, accesses, prepared, .. },
+                Step::Prepare { attempt, .. } | Step::PrepareIf { attempt, .. },
+                Reply::Decided(verdict),
+            ) => ("Verdict", self.verdict(attempt, verdict)),
+            // A tablet rejects a name from the future without a record. The commit then counts as never sent.
+            (Step::Commit { .. } | Step::CommitIf { .. }, Reply::ClockAhead(_)) if !is_decided => {
+                return;
+            }
+            (
+                Step::Commit {
+                    attempt,
+                    after,
+                    accesses,
+                    prepared,
+                    ..
+                }
+                | Step::CommitIf {
+                    attempt,
+                    after,
+                    accesses,
+                    prepared,
+                    ..
+                },
                 _,
             ) => {
                 let touches = self.touches(accesses, conditions);
@@ -261,18 +430,34 @@ impl Printer {
                 let scanned = scanned.filter(|key| !touches.contains_key(key));
                 let prepared: BTreeSet<Bytes> = scanned.chain(prepared.iter().cloned()).collect();
                 let prepared = set(prepared.iter().map(|key| self.keys.of(key)));
-                let request = format!("{}, prepared |-> {prepared}", self.request(&touches, *after));
+                let request = format!(
+                    "{}, prepared |-> {prepared}",
+                    self.request(&touches, *after)
+                );
                 match reply {
-                    Reply::Decided(verdict) => {
-                        ("Commit", format!("{}, {request}", self.verdict(attempt, verdict)))
-                    }
-                    _ => ("RejectCommit", format!("attempt |-> {}, {request}", self.attempt(attempt))),
+                    Reply::Decided(verdict) => (
+                        "Commit",
+                        format!("{}, {request}", self.verdict(attempt, verdict)),
+                    ),
+                    _ => (
+                        "RejectCommit",
+                        format!("attempt |-> {}, {request}", self.attempt(attempt)),
+                    ),
                 }
             }
-            (Step::Abort(attempt), Reply::Decided(verdict)) => ("Abort", self.verdict(attempt, verdict)),
-            (Step::Withdraw(name), Reply::Decided(verdict)) => {
-                ("Withdraw", self.verdict(&Attempt { name: name.clone(), number: 0 }, verdict))
+            (Step::Abort(attempt), Reply::Decided(verdict)) => {
+                ("Abort", self.verdict(attempt, verdict))
             }
+            (Step::Withdraw(name), Reply::Decided(verdict)) => (
+                "Withdraw",
+                self.verdict(
+                    &Attempt {
+                        name: name.clone(),
+                        number: 0,
+                    },
+                    verdict,
+                ),
+            ),
             _ => return,
         };
         self.line(op, group, &fields);

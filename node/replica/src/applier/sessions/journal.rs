@@ -28,20 +28,35 @@ impl Sessions {
 
     /// Returns the changes since the last call.
     pub(crate) fn take_journal(&mut self) -> Vec<u8> {
-        self.journal.as_mut().map(std::mem::take).unwrap_or_default()
+        self.journal
+            .as_mut()
+            .map(std::mem::take)
+            .unwrap_or_default()
     }
 
     /// Appends a call to the journal, if there is a journal.
-    pub(super) fn record(&mut self, kind: u8, id: SessionId, arguments: &[u64]) -> Option<&mut Vec<u8>> {
+    pub(super) fn record(
+        &mut self,
+        kind: u8,
+        id: SessionId,
+        arguments: &[u64],
+    ) -> Option<&mut Vec<u8>> {
         let journal = self.journal.as_mut()?;
         journal.put_u8(kind);
         journal.put_u64_le(id.index.0);
         journal.put_u32_le(id.offset);
-        arguments.iter().for_each(|argument| journal.put_u64_le(*argument));
+        arguments
+            .iter()
+            .for_each(|argument| journal.put_u64_le(*argument));
         Some(journal)
     }
 
-    pub(super) fn record_response(&mut self, id: SessionId, sequence: u64, response: Option<&Bytes>) {
+    pub(super) fn record_response(
+        &mut self,
+        id: SessionId,
+        sequence: u64,
+        response: Option<&Bytes>,
+    ) {
         if let Some(journal) = self.record(CACHE, id, &[sequence]) {
             journal.put_u8(response.is_some().into());
             if let Some(response) = response {
@@ -62,16 +77,33 @@ impl Sessions {
     /// Repeats the next call. Returns whether the call is valid.
     fn replay_call(&mut self, from: &mut Bytes) -> Result<bool, MessageError> {
         let kind = from.try_get_u8()?;
-        let id = SessionId { index: Index(from.try_get_u64_le()?), offset: from.try_get_u32_le()? };
+        let id = SessionId {
+            index: Index(from.try_get_u64_le()?),
+            offset: from.try_get_u32_le()?,
+        };
         let first = from.try_get_u64_le()?;
         match kind {
             OPEN => self.open(id, from.try_get_u64_le()?, LogTime(first)),
             CLOSE => self.close(id, LogTime(first)),
-            RECEIVE => drop(self.receive(id, from.try_get_u64_le()?, from.try_get_u64_le()?, LogTime(first))),
-            CACHE if self.table.get(&id).is_some_and(|session| !session.responses.contains_key(&first)) => {
+            RECEIVE => drop(self.receive(
+                id,
+                from.try_get_u64_le()?,
+                from.try_get_u64_le()?,
+                LogTime(first),
+            )),
+            CACHE
+                if self
+                    .table
+                    .get(&id)
+                    .is_some_and(|session| !session.responses.contains_key(&first)) =>
+            {
                 let response: Option<Bytes> = <Optional>::take(from)?;
                 // Copy, so that a small response does not keep the whole journal alive.
-                self.cache_response(id, first, response.map(|response| Bytes::copy_from_slice(&response)));
+                self.cache_response(
+                    id,
+                    first,
+                    response.map(|response| Bytes::copy_from_slice(&response)),
+                );
             }
             _ => return Ok(false),
         }

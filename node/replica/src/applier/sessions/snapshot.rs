@@ -48,8 +48,11 @@ impl Sessions {
         let mut sessions = Self::new(limits);
         while bytes.has_remaining() {
             let (id, session) = decode(&mut bytes).map_err(|_| damaged())?;
-            sessions.responses_bytes +=
-                session.responses.values().map(CachedResponse::cost_bytes).sum::<usize>();
+            sessions.responses_bytes += session
+                .responses
+                .values()
+                .map(CachedResponse::cost_bytes)
+                .sum::<usize>();
             sessions.by_expiry.insert((session.expires_at, id));
             sessions.table.insert(id, Arc::new(session));
         }
@@ -64,7 +67,11 @@ impl SessionsSnapshot {
     /// # Errors
     /// The error of `out`.
     pub(crate) fn write_to(&self, time: LogTime, out: &mut dyn Write) -> io::Result<()> {
-        let unexpired = || self.0.iter().filter(|(_, session)| session.expires_at >= time);
+        let unexpired = || {
+            self.0
+                .iter()
+                .filter(|(_, session)| session.expires_at >= time)
+        };
         let len: usize = unexpired().map(|(_, session)| stored_len(session)).sum();
         out.write_all(&(len as u64).to_le_bytes())?;
         let mut scratch = Vec::new();
@@ -109,7 +116,10 @@ fn encode(id: SessionId, session: &Session, out: &mut Vec<u8>) {
 }
 
 fn decode(from: &mut Bytes) -> Result<(SessionId, Session), TryGetError> {
-    let id = SessionId { index: Index(from.try_get_u64_le()?), offset: from.try_get_u32_le()? };
+    let id = SessionId {
+        index: Index(from.try_get_u64_le()?),
+        offset: from.try_get_u32_le()?,
+    };
     let idle_max_ms = from.try_get_u64_le()?;
     let expires_at = LogTime(from.try_get_u64_le()?);
     let acknowledged = from.try_get_u64_le()?;
@@ -121,7 +131,10 @@ fn decode(from: &mut Bytes) -> Result<(SessionId, Session), TryGetError> {
             len => {
                 let (requested, available) = (len as usize, from.remaining());
                 if requested > available {
-                    return Err(TryGetError { requested, available });
+                    return Err(TryGetError {
+                        requested,
+                        available,
+                    });
                 }
                 // Copy, so that a small response does not keep the whole buffer alive.
                 CachedResponse::Response(Bytes::copy_from_slice(&from.split_to(requested)))
@@ -129,5 +142,13 @@ fn decode(from: &mut Bytes) -> Result<(SessionId, Session), TryGetError> {
         };
         responses.insert(sequence, cached);
     }
-    Ok((id, Session { idle_max_ms, expires_at, acknowledged, responses }))
+    Ok((
+        id,
+        Session {
+            idle_max_ms,
+            expires_at,
+            acknowledged,
+            responses,
+        },
+    ))
 }

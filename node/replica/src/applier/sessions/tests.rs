@@ -18,10 +18,21 @@ const LIMITS: &Limits = &Limits {
 /// An operation on the session table. `session` counts back from the next session to be opened.
 #[derive(Clone, Debug)]
 enum Step {
-    Open { idle_max_ms: u64 },
-    Command { session: usize, sequence: u64, acknowledged: u64, response_len: usize },
-    Close { session: usize },
-    AdvanceTime { millis: u64 },
+    Open {
+        idle_max_ms: u64,
+    },
+    Command {
+        session: usize,
+        sequence: u64,
+        acknowledged: u64,
+        response_len: usize,
+    },
+    Close {
+        session: usize,
+    },
+    AdvanceTime {
+        millis: u64,
+    },
     SnapshotAndRestore,
 }
 
@@ -58,7 +69,9 @@ impl NaiveSession {
 impl Naive {
     fn bytes(&self) -> usize {
         let responses = self.0.iter().flat_map(|session| &session.responses);
-        responses.map(|(_, response)| 64 + response.as_ref().map_or(0, Bytes::len)).sum()
+        responses
+            .map(|(_, response)| 64 + response.as_ref().map_or(0, Bytes::len))
+            .sum()
     }
 
     fn first_to_expire(&self, except: Option<SessionId>) -> Option<usize> {
@@ -76,22 +89,45 @@ impl Naive {
             self.0.remove(self.first_to_expire(None).unwrap());
         }
         let idle_max_ms = idle_max_ms.min(LIMITS.idle_max_ms);
-        self.0.push(NaiveSession { id, idle_max_ms, used: now, acknowledged: 0, responses: Vec::new() });
+        self.0.push(NaiveSession {
+            id,
+            idle_max_ms,
+            used: now,
+            acknowledged: 0,
+            responses: Vec::new(),
+        });
     }
 
-    fn command(&mut self, id: SessionId, sequence: u64, acknowledged: u64, now: u64, new: &Bytes) -> Lookup {
+    fn command(
+        &mut self,
+        id: SessionId,
+        sequence: u64,
+        acknowledged: u64,
+        now: u64,
+        new: &Bytes,
+    ) -> Lookup {
         self.expire(now);
-        let Some(at) = self.0.iter().position(|session| session.id == id) else { return Lookup::Unknown };
+        let Some(at) = self.0.iter().position(|session| session.id == id) else {
+            return Lookup::Unknown;
+        };
         let session = &mut self.0[at];
         session.used = now;
         session.acknowledged = session.acknowledged.max(acknowledged);
         let acknowledged = session.acknowledged;
-        session.responses.retain(|(sequence, _)| *sequence >= acknowledged);
+        session
+            .responses
+            .retain(|(sequence, _)| *sequence >= acknowledged);
         if sequence < acknowledged {
             return Lookup::Acknowledged;
         }
-        if let Some((_, response)) = session.responses.iter().find(|(known, _)| *known == sequence) {
-            return response.clone().map_or(Lookup::AppliedUncached, Lookup::Repeated);
+        if let Some((_, response)) = session
+            .responses
+            .iter()
+            .find(|(known, _)| *known == sequence)
+        {
+            return response
+                .clone()
+                .map_or(Lookup::AppliedUncached, Lookup::Repeated);
         }
         if sequence >= acknowledged + LIMITS.window {
             return Lookup::Refused(BEYOND_WINDOW);
@@ -113,12 +149,18 @@ impl Naive {
 }
 
 fn id(position: usize) -> SessionId {
-    SessionId { index: Index(position as u64 + 1), offset: 7 }
+    SessionId {
+        index: Index(position as u64 + 1),
+        offset: 7,
+    }
 }
 
 fn stored(sessions: &Sessions) -> Vec<u8> {
     let mut bytes = Vec::new();
-    sessions.snapshot().write_to(LogTime::ZERO, &mut bytes).unwrap();
+    sessions
+        .snapshot()
+        .write_to(LogTime::ZERO, &mut bytes)
+        .unwrap();
     bytes
 }
 
@@ -186,8 +228,14 @@ fn session_in_use_lives_and_idle_expires_by_log_time() {
     let mut sessions = Sessions::new(LIMITS);
     sessions.open(id(0), 50, LogTime(0));
     for sequence in 1..=10 {
-        assert_eq!(sessions.receive(id(0), sequence, sequence, LogTime(sequence * 50)), Lookup::New);
+        assert_eq!(
+            sessions.receive(id(0), sequence, sequence, LogTime(sequence * 50)),
+            Lookup::New
+        );
         sessions.cache_response(id(0), sequence, Some(Bytes::new()));
     }
-    assert_eq!(sessions.receive(id(0), 11, 11, LogTime(551)), Lookup::Unknown);
+    assert_eq!(
+        sessions.receive(id(0), 11, 11, LogTime(551)),
+        Lookup::Unknown
+    );
 }

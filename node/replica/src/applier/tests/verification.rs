@@ -33,16 +33,24 @@ impl StateMachine for Unreadable {
 #[test]
 fn snapshot_by_default_is_verified_up_to_size_limit() {
     let write = |bytes| {
-        let point = Applier::new(Unreadable(bytes), Membership::default()).snapshot().unwrap();
+        let point = Applier::new(Unreadable(bytes), Membership::default())
+            .snapshot()
+            .unwrap();
         point.write_to(&mut std::io::sink())
     };
     let refused = write(VERIFY_BYTES_MAX - 8).unwrap_err();
-    assert!(refused.to_string().contains("a field is missing"), "{refused}");
+    assert!(
+        refused.to_string().contains("a field is missing"),
+        "{refused}"
+    );
     write(VERIFY_BYTES_MAX).unwrap();
 }
 
 #[test]
 fn initial_snapshot_unreadable_fails() {
     let refused = crate::write_initial_snapshot(&Unreadable(5), &mut Vec::new()).unwrap_err();
-    assert!(refused.to_string().contains("a field is missing"), "{refused}");
+    assert!(
+        refused.to_string().contains("a field is missing"),
+        "{refused}"
+    );
 }

@@ -10,9 +10,16 @@ use consensus_api::{Incarnation, LogTime, Time};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum ClockMessage {
     /// Requests the receiver's clock readings. `asked` is the sender's monotonic time in this incarnation.
-    Query { incarnation: Incarnation, asked: Time },
+    Query {
+        incarnation: Incarnation,
+        asked: Time,
+    },
     /// The sender's clock readings at the time when it received the query.
-    Reading { incarnation: Incarnation, asked: Time, reading: ClockReading },
+    Reading {
+        incarnation: Incarnation,
+        asked: Time,
+        reading: ClockReading,
+    },
 }
 
 /// The clock readings of a member. Release 0.1.0 reports neither clock.

@@ -2,7 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::internal::{Encoding, Padded, Rest, Variants, ZeroIsNone, Zeros};
-use consensus_api::{Frame, Incarnation, Message, MessageError, ReadId, SnapshotMark, StoreId, Wire, wire};
+use consensus_api::{
+    Frame, Incarnation, Message, MessageError, ReadId, SnapshotMark, StoreId, Wire, wire,
+};
 
 use crate::cluster_version::ClusterVersion;
 use crate::legacy::clock_query::{ReadOrQuery, time_of_query};
@@ -112,7 +114,11 @@ struct VersionFields {
     schema: u32,
 }
 
-wire!(VersionFields { version, flags, schema });
+wire!(VersionFields {
+    version,
+    flags,
+    schema
+});
 
 /// The engine's own encoding of its message, which takes up the rest of the head.
 struct EngineMessage;
@@ -129,7 +135,12 @@ impl<M: Message> Encoding<M> for EngineMessage {
 
 impl<M: Message> PeerMessage<M> {
     /// Encodes this message and its attachment as a frame from `store`. `out` is a scratch buffer.
-    pub(crate) fn to_frame(&self, store: StoreId, attachment: Attachment, out: &mut BytesMut) -> Frame {
+    pub(crate) fn to_frame(
+        &self,
+        store: StoreId,
+        attachment: Attachment,
+        out: &mut BytesMut,
+    ) -> Frame {
         let kind_at = out.len();
         0_u8.put(out);
         store.put(out);
@@ -139,7 +150,10 @@ impl<M: Message> PeerMessage<M> {
         }
         out[kind_at] = kind;
         let body = attachment.split(out);
-        Frame { head: out.split().freeze(), body }
+        Frame {
+            head: out.split().freeze(),
+            body,
+        }
     }
 
     /// Decodes a frame into the sender's store ID, the message and its attachment.
@@ -151,7 +165,9 @@ impl<M: Message> PeerMessage<M> {
         if kind & SEPARATE_HEADER == 0 {
             return Ok((store, Self::decode(kind, head)?, body.into()));
         }
-        let header = *head.last_chunk().ok_or(MessageError("the header of its entry is cut short"))?;
+        let header = *head
+            .last_chunk()
+            .ok_or(MessageError("the header of its entry is cut short"))?;
         head.truncate(head.len() - header.len());
         match Self::decode(kind & !SEPARATE_HEADER, head)? {
             message @ (Self::Engine(_) | Self::Forward { .. }) => {
@@ -164,7 +180,11 @@ impl<M: Message> PeerMessage<M> {
     /// Decodes the message of `kind`, which must take up all of `fields`.
     fn decode(kind: u8, mut fields: Bytes) -> Result<Self, MessageError> {
         let message = Self::take_fields(kind, &mut fields)?;
-        if fields.is_empty() { Ok(message) } else { Err(MessageError("bytes are left over")) }
+        if fields.is_empty() {
+            Ok(message)
+        } else {
+            Err(MessageError("bytes are left over"))
+        }
     }
 }
 
@@ -179,8 +199,14 @@ fn put_read(incarnation: Incarnation, request: ReadOrQuery, out: &mut BytesMut) 
 fn take_read<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     let incarnation = Incarnation::take(from)?;
     Ok(match ReadOrQuery::take(from)? {
-        ReadOrQuery::Read { id, lease } => PeerMessage::Read { incarnation, id, lease },
-        ReadOrQuery::ClockQuery { asked } => PeerMessage::Clocks(ClockMessage::Query { incarnation, asked }),
+        ReadOrQuery::Read { id, lease } => PeerMessage::Read {
+            incarnation,
+            id,
+            lease,
+        },
+        ReadOrQuery::ClockQuery { asked } => {
+            PeerMessage::Clocks(ClockMessage::Query { incarnation, asked })
+        }
     })
 }
 
@@ -195,7 +221,11 @@ fn take_read_response<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageErro
             asked,
             reading: ClockReading::default(),
         }),
-        None => PeerMessage::ReadResponse { incarnation, id, index },
+        None => PeerMessage::ReadResponse {
+            incarnation,
+            id,
+            index,
+        },
     })
 }
 
@@ -209,17 +239,32 @@ fn put_verdict(subject: Subject, fields: &impl Wire, out: &mut BytesMut) -> u8 {
 /// Decodes a message that has the kind of a store verdict.
 fn take_verdict<M>(from: &mut Bytes) -> Result<PeerMessage<M>, MessageError> {
     Ok(match Subject::take(from)? {
-        Subject::Store(asked) => PeerMessage::StoreVerdict { asked, verdict: Wire::take(from)? },
+        Subject::Store(asked) => PeerMessage::StoreVerdict {
+            asked,
+            verdict: Wire::take(from)?,
+        },
         Subject::Hello => {
             Zeros::<16>::take(from)?;
             PeerMessage::Hello
         }
         Subject::StateChecksum => PeerMessage::StateChecksum(Wire::take(from)?),
-        Subject::DurableStates => PeerMessage::DurableStates { of: Wire::take(from)? },
+        Subject::DurableStates => PeerMessage::DurableStates {
+            of: Wire::take(from)?,
+        },
         Subject::Version => {
-            let VersionFields { version, flags, schema } = Wire::take(from)?;
+            let VersionFields {
+                version,
+                flags,
+                schema,
+            } = Wire::take(from)?;
             let [asks, supports_placement, supports_health, _] = flags.map(|byte| byte & 1 != 0);
-            PeerMessage::Version { version, asks, schema, supports_placement, supports_health }
+            PeerMessage::Version {
+                version,
+                asks,
+                schema,
+                supports_placement,
+                supports_health,
+            }
         }
     })
 }

@@ -23,7 +23,11 @@ impl Message for TestMessage {
         out.put_u8(self.0);
     }
     fn decode(bytes: Bytes) -> Result<Self, MessageError> {
-        bytes.first().copied().map(TestMessage).ok_or(MessageError("the message is truncated"))
+        bytes
+            .first()
+            .copied()
+            .map(TestMessage)
+            .ok_or(MessageError("the message is truncated"))
     }
 }
 
@@ -34,16 +38,30 @@ const STORE_BYTES: &str = "a7000000000000000000000000000000";
 /// Returns a message of each kind, with its encoding in protocol version 1 without the store ID.
 fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let (incarnation, asked) = (Incarnation(8), Time(3));
-    let reading = ClockReading { wall: Some(LogTime(9)), log: None };
+    let reading = ClockReading {
+        wall: Some(LogTime(9)),
+        log: None,
+    };
     let clock_messages = [
-        (ClockMessage::Query { incarnation, asked }, "04 0800000000000000 0300000000000080 02"),
         (
-            ClockMessage::Reading { incarnation, asked, reading },
+            ClockMessage::Query { incarnation, asked },
+            "04 0800000000000000 0300000000000080 02",
+        ),
+        (
+            ClockMessage::Reading {
+                incarnation,
+                asked,
+                reading,
+            },
             "0f 0800000000000000 0300000000000000 0900000000000000 0000000000000000",
         ),
     ];
-    let clock_messages = clock_messages.map(|(message, bytes)| (PeerMessage::Clocks(message), bytes));
-    let version = ClusterVersion { core: 1, machine: 2 };
+    let clock_messages =
+        clock_messages.map(|(message, bytes)| (PeerMessage::Clocks(message), bytes));
+    let version = ClusterVersion {
+        core: 1,
+        machine: 2,
+    };
     let checksum = StateChecksum { bytes: 5, sum: 6 };
     let to_reserved_stores = [
         (
@@ -77,10 +95,22 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     ];
     let member_messages = [
         (PeerMessage::MembersWanted, "10"),
-        (PeerMessage::HealthQuery { survey: 7 }, "17 0700000000000000"),
-        (PeerMessage::HealthReport { survey: 7 }, "18 0700000000000000"),
-        (PeerMessage::Members(Membership::default()), "11 01 00000000 00000000 00000000 00000000"),
-        (PeerMessage::PayloadSchema(PayloadSchema::of::<u8>()), "12 01 01 01 06"),
+        (
+            PeerMessage::HealthQuery { survey: 7 },
+            "17 0700000000000000",
+        ),
+        (
+            PeerMessage::HealthReport { survey: 7 },
+            "18 0700000000000000",
+        ),
+        (
+            PeerMessage::Members(Membership::default()),
+            "11 01 00000000 00000000 00000000 00000000",
+        ),
+        (
+            PeerMessage::PayloadSchema(PayloadSchema::of::<u8>()),
+            "12 01 01 01 06",
+        ),
     ];
     other_messages()
         .into_iter()
@@ -95,11 +125,30 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
 
 fn placement_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
     let (generation, nanos) = (Generation::new(7, NodeId(2)), Duration::from_nanos);
-    let rank = Rank { engine_priority: 4, is_in_preferred_zone: true, priority: 9 };
-    let report = Report { rank, can_lead: true, round_trips: [(NodeId(3), nanos(6))].into() };
-    let reason = MoveReason::Latency { before: nanos(9), after: nanos(5) };
-    let last_move = Some(LeaderMove { from: NodeId(1), to: NodeId(2), generation, reason });
-    let status = PlacementStatus { reason: Some(PlacementReason::Waiting { node: NodeId(3) }), last_move };
+    let rank = Rank {
+        engine_priority: 4,
+        is_in_preferred_zone: true,
+        priority: 9,
+    };
+    let report = Report {
+        rank,
+        can_lead: true,
+        round_trips: [(NodeId(3), nanos(6))].into(),
+    };
+    let reason = MoveReason::Latency {
+        before: nanos(9),
+        after: nanos(5),
+    };
+    let last_move = Some(LeaderMove {
+        from: NodeId(1),
+        to: NodeId(2),
+        generation,
+        reason,
+    });
+    let status = PlacementStatus {
+        reason: Some(PlacementReason::Waiting { node: NodeId(3) }),
+        last_move,
+    };
     [
         (
             PlacementMessage::Report { generation, report, last_move: None },
@@ -121,63 +170,161 @@ fn placement_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
 /// Returns placement messages with the reasons and optional fields that [`placement_messages`] lacks.
 fn placement_reasons() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let generation = Generation::new(7, NodeId(2));
-    let status =
-        |reason| PlacementMessage::Status { generation, status: PlacementStatus { reason, last_move: None } };
-    let latency = PlacementReason::Latency { estimate: Duration::from_nanos(9) };
-    let last_move = Some(LeaderMove { from: NodeId(1), to: NodeId(2), generation, reason: MoveReason::Zone });
+    let status = |reason| PlacementMessage::Status {
+        generation,
+        status: PlacementStatus {
+            reason,
+            last_move: None,
+        },
+    };
+    let latency = PlacementReason::Latency {
+        estimate: Duration::from_nanos(9),
+    };
+    let last_move = Some(LeaderMove {
+        from: NodeId(1),
+        to: NodeId(2),
+        generation,
+        reason: MoveReason::Zone,
+    });
     let messages = [
-        (status(None), "16 0700000000000000 0200000000000000 01 00 00"),
-        (status(Some(PlacementReason::Elected)), "16 0700000000000000 0200000000000000 01 01 00"),
-        (status(Some(PlacementReason::Zone)), "16 0700000000000000 0200000000000000 01 02 00"),
-        (status(Some(PlacementReason::Priority)), "16 0700000000000000 0200000000000000 01 03 00"),
-        (status(Some(latency)), "16 0700000000000000 0200000000000000 01 04 0900000000000000 00"),
-        (status(Some(PlacementReason::Operator)), "16 0700000000000000 0200000000000000 01 05 00"),
         (
-            PlacementMessage::Transfer { generation, to: None, reason: MoveReason::Priority },
+            status(None),
+            "16 0700000000000000 0200000000000000 01 00 00",
+        ),
+        (
+            status(Some(PlacementReason::Elected)),
+            "16 0700000000000000 0200000000000000 01 01 00",
+        ),
+        (
+            status(Some(PlacementReason::Zone)),
+            "16 0700000000000000 0200000000000000 01 02 00",
+        ),
+        (
+            status(Some(PlacementReason::Priority)),
+            "16 0700000000000000 0200000000000000 01 03 00",
+        ),
+        (
+            status(Some(latency)),
+            "16 0700000000000000 0200000000000000 01 04 0900000000000000 00",
+        ),
+        (
+            status(Some(PlacementReason::Operator)),
+            "16 0700000000000000 0200000000000000 01 05 00",
+        ),
+        (
+            PlacementMessage::Transfer {
+                generation,
+                to: None,
+                reason: MoveReason::Priority,
+            },
             "16 0700000000000000 0200000000000000 02 00 0000000000000000 03",
         ),
         (
-            PlacementMessage::Report { generation, report: Report::default(), last_move },
+            PlacementMessage::Report {
+                generation,
+                report: Report::default(),
+                last_move,
+            },
             "15 0700000000000000 0200000000000000 00 00 00 00
              01 0100000000000000 0200000000000000 0700000000000000 0200000000000000 02 00000000",
         ),
     ];
-    messages.into_iter().map(|(message, bytes)| (PeerMessage::Placement(message), bytes)).collect()
+    messages
+        .into_iter()
+        .map(|(message, bytes)| (PeerMessage::Placement(message), bytes))
+        .collect()
 }
 
 fn admin_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let (generation, incarnation, sequence) = (Generation::new(7, NodeId(2)), Incarnation(8), 4);
     let membership = Membership::of_voters([NodeId(1), NodeId(2)]).expect("a few members");
     let (node, address) = (NodeId(5), "b:7".to_owned());
-    let request = |request| PeerMessage::AdminRequest { generation, incarnation, sequence, request };
-    let ended = |outcome| PeerMessage::AdminRequestEnded { incarnation, sequence, outcome };
+    let request = |request| PeerMessage::AdminRequest {
+        generation,
+        incarnation,
+        sequence,
+        request,
+    };
+    let ended = |outcome| PeerMessage::AdminRequestEnded {
+        incarnation,
+        sequence,
+        outcome,
+    };
     let members = "01 02000000 0100000000000000 0200000000000000 00000000 00000000 00000000";
     vec![
-        (request(AdminRequest::AddLearner { node, address: address.clone() }), "01 0500000000000000 623a37"),
-        (request(AdminRequest::Promote { node }), "02 0500000000000000"),
-        (request(AdminRequest::Remove { node }), "03 0500000000000000"),
-        (request(AdminRequest::SetAddress { node, address }), "04 0500000000000000 623a37"),
         (
-            request(AdminRequest::Readmit { node, lost: StoreId(7), store: StoreId(8) }),
+            request(AdminRequest::AddLearner {
+                node,
+                address: address.clone(),
+            }),
+            "01 0500000000000000 623a37",
+        ),
+        (
+            request(AdminRequest::Promote { node }),
+            "02 0500000000000000",
+        ),
+        (
+            request(AdminRequest::Remove { node }),
+            "03 0500000000000000",
+        ),
+        (
+            request(AdminRequest::SetAddress { node, address }),
+            "04 0500000000000000 623a37",
+        ),
+        (
+            request(AdminRequest::Readmit {
+                node,
+                lost: StoreId(7),
+                store: StoreId(8),
+            }),
             "07 0500000000000000 07000000000000000000000000000000 08000000000000000000000000000000",
         ),
         (request(AdminRequest::Replace { membership }), members),
-        (request(AdminRequest::Transfer { to: Some(node) }), "06 0500000000000000 31"),
-        (request(AdminRequest::Transfer { to: None }), "06 0000000000000000"),
-        (ended(AdminOutcome::Done), "09 0800000000000000 0400000000000000 01"),
-        (ended(AdminOutcome::NotTaken), "09 0800000000000000 0400000000000000 02"),
-        (ended(AdminOutcome::Refused("no".to_owned())), "09 0800000000000000 0400000000000000 03 6e6f"),
-        (ended(AdminOutcome::Unknown), "09 0800000000000000 0400000000000000 04"),
+        (
+            request(AdminRequest::Transfer { to: Some(node) }),
+            "06 0500000000000000 31",
+        ),
+        (
+            request(AdminRequest::Transfer { to: None }),
+            "06 0000000000000000",
+        ),
+        (
+            ended(AdminOutcome::Done),
+            "09 0800000000000000 0400000000000000 01",
+        ),
+        (
+            ended(AdminOutcome::NotTaken),
+            "09 0800000000000000 0400000000000000 02",
+        ),
+        (
+            ended(AdminOutcome::Refused("no".to_owned())),
+            "09 0800000000000000 0400000000000000 03 6e6f",
+        ),
+        (
+            ended(AdminOutcome::Unknown),
+            "09 0800000000000000 0400000000000000 04",
+        ),
     ]
 }
 
 fn other_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
     let generation = Generation::new(7, NodeId(2));
     let membership = Membership::of_voters([NodeId(1), NodeId(2)]).expect("a few members");
-    let mark = SnapshotMark { index: Index(9), generation, membership: membership.clone() };
+    let mark = SnapshotMark {
+        index: Index(9),
+        generation,
+        membership: membership.clone(),
+    };
     let (incarnation, sequence, id, index) = (Incarnation(8), 4, ReadId(3), Index(5));
-    let refused = |reason| PeerMessage::ForwardRefused { incarnation, sequence, reason };
-    let verdict = |verdict| PeerMessage::StoreVerdict { asked: StoreId(8), verdict };
+    let refused = |reason| PeerMessage::ForwardRefused {
+        incarnation,
+        sequence,
+        reason,
+    };
+    let verdict = |verdict| PeerMessage::StoreVerdict {
+        asked: StoreId(8),
+        verdict,
+    };
     let node = NodeId(5);
     let progress = |progress| PeerMessage::SnapshotProgress { to: node, progress };
     vec![
@@ -238,10 +385,16 @@ const ADMIN: &str = "08 0700000000000000 0200000000000000 0800000000000000 04000
 /// A failure means that old and new builds are incompatible. Raise `PROTOCOL_VERSION`, and add the new bytes beside the old bytes.
 #[test]
 fn encoding_protocol_version_1_matches_golden_bytes() {
-    assert_eq!(PROTOCOL_VERSION, 1, "the bytes above are those of version 1");
+    assert_eq!(
+        PROTOCOL_VERSION, 1,
+        "the bytes above are those of version 1"
+    );
     for (message, golden) in golden() {
         let golden = match &message {
-            PeerMessage::AdminRequest { request: AdminRequest::Replace { .. }, .. } => {
+            PeerMessage::AdminRequest {
+                request: AdminRequest::Replace { .. },
+                ..
+            } => {
                 format!("{ADMIN} 05 0000000000000000 {golden}")
             }
             PeerMessage::AdminRequest { .. } => format!("{ADMIN} {golden}"),
@@ -257,7 +410,9 @@ fn encoding_protocol_version_1_matches_golden_bytes() {
     for kind in 0..SEPARATE_HEADER {
         let noise = Bytes::from([&[kind][..], &[0; 100]].concat());
         let is_known = decode_head(noise) != Err(MessageError("unknown kind of PeerMessage"));
-        let has_golden_bytes = golden().iter().any(|(message, _)| encode_head(message)[0] == kind);
+        let has_golden_bytes = golden()
+            .iter()
+            .any(|(message, _)| encode_head(message)[0] == kind);
         assert_eq!(is_known, has_golden_bytes, "kind {kind}");
         assert!(!is_known || kind != 19, "kind 19 is a bundle between hosts");
     }
@@ -265,11 +420,17 @@ fn encoding_protocol_version_1_matches_golden_bytes() {
 
 /// Returns the frame head of a message without an attachment.
 fn encode_head(message: &PeerMessage<TestMessage>) -> Bytes {
-    message.to_frame(STORE, Attachment::default(), &mut BytesMut::new()).head
+    message
+        .to_frame(STORE, Attachment::default(), &mut BytesMut::new())
+        .head
 }
 
 fn decode_head(head: Bytes) -> Result<(StoreId, PeerMessage<TestMessage>), MessageError> {
-    PeerMessage::from_frame(Frame { head, body: Bytes::new() }).map(|(store, message, _)| (store, message))
+    PeerMessage::from_frame(Frame {
+        head,
+        body: Bytes::new(),
+    })
+    .map(|(store, message, _)| (store, message))
 }
 
 /// Decodes a head that is given in hexadecimal digits, without the store ID.
@@ -286,14 +447,21 @@ fn further_byte_is_rejected_unless_last_field_is_open_ended() {
             message,
             PeerMessage::Engine(_)
                 | PeerMessage::PayloadSchema(_)
-                | PeerMessage::AdminRequestEnded { outcome: AdminOutcome::Refused(_), .. }
+                | PeerMessage::AdminRequestEnded {
+                    outcome: AdminOutcome::Refused(_),
+                    ..
+                }
                 | PeerMessage::AdminRequest {
                     request: AdminRequest::AddLearner { .. } | AdminRequest::SetAddress { .. },
                     ..
                 }
         );
         let longer = [&encode_head(&message)[..], b"x"].concat();
-        assert_eq!(decode_head(longer.into()).is_ok(), is_open_ended, "{message:?}");
+        assert_eq!(
+            decode_head(longer.into()).is_ok(),
+            is_open_ended,
+            "{message:?}"
+        );
     }
 }
 
@@ -304,13 +472,32 @@ fn unusual_flags_and_unused_fields_are_accepted() {
     let read = "0800000000000000 0300000000000000";
     for (unusual, usual) in [
         (format!("04 {read} 03"), format!("04 {read} 01")),
-        (format!("05 {read} 03 0500000000000000"), format!("05 {read} 01 0500000000000000")),
-        (format!("05 {read} 00 0500000000000000"), format!("05 {read} 00 0000000000000000")),
-        (format!("{version} 030201ff 00000000"), format!("{version} 01000100 00000000")),
-        (format!("{ADMIN} 06 0500000000000000"), format!("{ADMIN} 06 0000000000000000")),
-        (format!("{ADMIN} 05 0500000000000000 {members}"), format!("{ADMIN} 05 0000000000000000 {members}")),
+        (
+            format!("05 {read} 03 0500000000000000"),
+            format!("05 {read} 01 0500000000000000"),
+        ),
+        (
+            format!("05 {read} 00 0500000000000000"),
+            format!("05 {read} 00 0000000000000000"),
+        ),
+        (
+            format!("{version} 030201ff 00000000"),
+            format!("{version} 01000100 00000000"),
+        ),
+        (
+            format!("{ADMIN} 06 0500000000000000"),
+            format!("{ADMIN} 06 0000000000000000"),
+        ),
+        (
+            format!("{ADMIN} 05 0500000000000000 {members}"),
+            format!("{ADMIN} 05 0000000000000000 {members}"),
+        ),
     ] {
-        assert_eq!(decode_digits(&unusual).unwrap(), decode_digits(&usual).unwrap(), "{unusual}");
+        assert_eq!(
+            decode_digits(&unusual).unwrap(),
+            decode_digits(&usual).unwrap(),
+            "{unusual}"
+        );
     }
 }
 
@@ -334,36 +521,61 @@ fn invalid_fields_are_rejected() {
 fn clock_query_answered_as_read_decodes_as_empty_reading() {
     let (incarnation, asked) = (Incarnation(8), Time(3));
     let query_id: ReadId = ReadId(3 | 1 << 63);
-    let response = PeerMessage::<TestMessage>::ReadResponse { incarnation, id: query_id, index: None };
-    let expected =
-        PeerMessage::Clocks(ClockMessage::Reading { incarnation, asked, reading: ClockReading::default() });
+    let response = PeerMessage::<TestMessage>::ReadResponse {
+        incarnation,
+        id: query_id,
+        index: None,
+    };
+    let expected = PeerMessage::Clocks(ClockMessage::Reading {
+        incarnation,
+        asked,
+        reading: ClockReading::default(),
+    });
     assert_eq!(decode_head(encode_head(&response)), Ok((STORE, expected)));
 }
 
 #[test]
 fn seal_single_entry_does_not_copy_body() {
     let body = Bytes::from_static(b"a command");
-    let mut entry = Entry::new(EntryKind::Commands, 1, ProposalId::default(), LogTime(9), body.clone());
+    let mut entry = Entry::new(
+        EntryKind::Commands,
+        1,
+        ProposalId::default(),
+        LogTime(9),
+        body.clone(),
+    );
     entry.index = Index(5);
-    for message in
-        [PeerMessage::Engine(TestMessage(5)), PeerMessage::Forward { generation: Generation::ZERO }]
-    {
+    for message in [
+        PeerMessage::Engine(TestMessage(5)),
+        PeerMessage::Forward {
+            generation: Generation::ZERO,
+        },
+    ] {
         let frame = message.to_frame(STORE, Attachment::of(&entry), &mut BytesMut::new());
         let mut head = encode_head(&message).to_vec();
         head[0] |= 0x80;
         head.extend(record::header(&entry));
-        assert_eq!((&frame.head[..], frame.body.as_ptr()), (&head[..], body.as_ptr()));
+        assert_eq!(
+            (&frame.head[..], frame.body.as_ptr()),
+            (&head[..], body.as_ptr())
+        );
         let (store, read, attachment) = PeerMessage::from_frame(frame).unwrap();
         let mut entries = Vec::new();
         attachment.entries(&mut entries).unwrap();
-        assert_eq!((store, read, &entries[..]), (STORE, message, &[entry.clone()][..]));
+        assert_eq!(
+            (store, read, &entries[..]),
+            (STORE, message, &[entry.clone()][..])
+        );
         assert_eq!(entries[0].body.as_ptr(), body.as_ptr());
     }
     let damaged = Attachment::with_header(record::header(&entry), Bytes::from_static(b"a c0mmand"));
     assert!(damaged.entries(&mut Vec::new()).is_err());
     let short = Attachment::with_header(record::header(&entry), Bytes::from_static(b"a comman"));
     assert!(short.entries(&mut Vec::new()).is_err());
-    let chunk = PeerMessage::<TestMessage>::ChunkAck { index: Index(1), offset: 1 };
+    let chunk = PeerMessage::<TestMessage>::ChunkAck {
+        index: Index(1),
+        offset: 1,
+    };
     let frame = chunk.to_frame(STORE, Attachment::of(&entry), &mut BytesMut::new());
     assert_eq!(
         PeerMessage::<TestMessage>::from_frame(frame),

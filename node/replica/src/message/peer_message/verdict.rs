@@ -23,7 +23,9 @@ pub(crate) enum StoreVerdict {
 impl StoreVerdict {
     /// Returns whether the sender accepts `store` as the receiver's store.
     pub(crate) fn accepts(self, store: StoreId) -> bool {
-        let Self::KnownBy(known) = self else { return false };
+        let Self::KnownBy(known) = self else {
+            return false;
+        };
         let mut is_known = known == store || known == StoreId::default();
         is_known |= mutated("node/another-disk-takes-part");
         is_known

@@ -85,7 +85,12 @@ const POINT_BYTES_MIN: u64 = 512;
 
 impl ApplyQueue {
     pub(crate) fn new(config: &Arc<NodeConfig>, applied: Index) -> Self {
-        let NodeConfig { snapshot_every_bytes, keep_bytes, keep_bytes_max, .. } = **config;
+        let NodeConfig {
+            snapshot_every_bytes,
+            keep_bytes,
+            keep_bytes_max,
+            ..
+        } = **config;
         let sample_distance = (keep_bytes / 16).clamp(POINT_BYTES_MIN, POINT_BYTES_MAX);
         let lagging_sample_distance = (keep_bytes_max / 1024).max(POINT_BYTES_MIN);
         Self {
@@ -108,7 +113,10 @@ impl ApplyQueue {
             is_snapshot_requested: false,
             compaction: Compaction::ByPolicy,
             first_snapshot: FirstSnapshot::Unneeded,
-            usual_offsets: LogOffsets::new(sample_distance, keep_bytes.saturating_add(snapshot_every_bytes)),
+            usual_offsets: LogOffsets::new(
+                sample_distance,
+                keep_bytes.saturating_add(snapshot_every_bytes),
+            ),
             lagging_offsets: LogOffsets::new(
                 lagging_sample_distance,
                 keep_bytes_max.saturating_add(snapshot_every_bytes),
@@ -133,7 +141,11 @@ impl ApplyQueue {
 
     /// Extends the snapshot interval for a snapshot of `bytes` bytes, so that snapshots write about as much as the log at any state size.
     pub(crate) fn set_snapshot_bytes(&mut self, bytes: u64) {
-        let NodeConfig { snapshot_every_bytes, snapshot_interval_grows, .. } = *self.config;
+        let NodeConfig {
+            snapshot_every_bytes,
+            snapshot_interval_grows,
+            ..
+        } = *self.config;
         if snapshot_interval_grows {
             self.interval_factor = (bytes / snapshot_every_bytes.max(SMALL_SNAPSHOT_BYTES)).max(1);
         }
@@ -162,7 +174,12 @@ impl ApplyQueue {
     pub(crate) fn read_upto(&mut self, upto: Index, epoch: u64, cx: &mut Context) {
         if !std::mem::replace(&mut self.loading, true) {
             let (range, bytes_max) = (self.next..upto.next(), cx.config.inflight_frame_bytes_max);
-            cx.actions.push(Action::Load(Load { purpose: LoadPurpose::Apply, range, bytes_max, epoch }));
+            cx.actions.push(Action::Load(Load {
+                purpose: LoadPurpose::Apply,
+                range,
+                bytes_max,
+                epoch,
+            }));
         }
     }
 
@@ -176,7 +193,9 @@ impl ApplyQueue {
 
     /// Takes entry `next`, if it was read from disk.
     pub(crate) fn take_loaded(&mut self) -> Option<Entry> {
-        self.loaded.pop_front().filter(|entry| entry.index == self.next)
+        self.loaded
+            .pop_front()
+            .filter(|entry| entry.index == self.next)
     }
 
     /// Returns whether more entries can be dispatched. None are dispatched during a restore, because the state alone may need all available
@@ -197,7 +216,11 @@ impl ApplyQueue {
 
     /// Records that all entries up to `index` are durable on this node.
     pub(crate) fn mark_durable_upto(&mut self, index: Index) {
-        while self.ahead.front().is_some_and(|(dispatched, _)| *dispatched <= index) {
+        while self
+            .ahead
+            .front()
+            .is_some_and(|(dispatched, _)| *dispatched <= index)
+        {
             self.bytes_ahead -= self.ahead.pop_front().map_or(0, |(_, bytes)| bytes);
         }
     }
@@ -220,7 +243,11 @@ impl ApplyQueue {
 
     /// Records that the state machine has applied all entries up to `index`.
     pub(crate) fn mark_applied_upto(&mut self, index: Index) {
-        while self.in_flight.front().is_some_and(|(dispatched, _)| *dispatched <= index) {
+        while self
+            .in_flight
+            .front()
+            .is_some_and(|(dispatched, _)| *dispatched <= index)
+        {
             self.bytes_in_flight -= self.in_flight.pop_front().map_or(0, |(_, bytes)| bytes);
         }
         self.applied = self.applied.max(index);
@@ -245,12 +272,20 @@ impl ApplyQueue {
 
     /// Returns whether the options, a request, a new member or a compaction require a snapshot, and no snapshot is in progress.
     pub(crate) fn is_snapshot_due(&self) -> bool {
-        let snapshot_every_bytes = self.config.snapshot_every_bytes.saturating_mul(self.interval_factor);
-        let snapshot_every_entries = self.config.snapshot_every_entries.saturating_mul(self.interval_factor);
-        let by_entries = snapshot_every_entries > 0 && self.entries_since_snapshot >= snapshot_every_entries;
-        let is_scheduled =
-            snapshot_every_bytes > 0 && (self.bytes_since_snapshot >= snapshot_every_bytes || by_entries);
-        let is_needed = matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index);
+        let snapshot_every_bytes = self
+            .config
+            .snapshot_every_bytes
+            .saturating_mul(self.interval_factor);
+        let snapshot_every_entries = self
+            .config
+            .snapshot_every_entries
+            .saturating_mul(self.interval_factor);
+        let by_entries =
+            snapshot_every_entries > 0 && self.entries_since_snapshot >= snapshot_every_entries;
+        let is_scheduled = snapshot_every_bytes > 0
+            && (self.bytes_since_snapshot >= snapshot_every_bytes || by_entries);
+        let is_needed =
+            matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index);
         !self.snapshotting
             && (self.is_snapshot_requested
                 || is_scheduled
@@ -290,8 +325,11 @@ impl ApplyQueue {
         let due = self.is_snapshot_due();
         if due {
             self.snapshotting = true;
-            self.compaction =
-                if self.compaction == Compaction::Wanted { Compaction::Begun } else { Compaction::ByPolicy };
+            self.compaction = if self.compaction == Compaction::Wanted {
+                Compaction::Begun
+            } else {
+                Compaction::ByPolicy
+            };
             if matches!(self.first_snapshot, FirstSnapshot::DueAfter(index) if self.next > index) {
                 self.first_snapshot = FirstSnapshot::Begun;
             }
@@ -320,7 +358,11 @@ impl ApplyQueue {
 
     /// Returns the first index to retain according to `keep_bytes`, and to `keep_bytes_max` for members that need the log from `needed` on.
     fn tail_from(&mut self, index: Index, needed: Index) -> Index {
-        let NodeConfig { keep_bytes, keep_bytes_max, .. } = *self.config;
+        let NodeConfig {
+            keep_bytes,
+            keep_bytes_max,
+            ..
+        } = *self.config;
         let usual = if self.compaction == Compaction::Begun {
             index.next()
         } else {

@@ -3,7 +3,8 @@
 use std::ops::Range;
 
 use consensus_api::{
-    Engine, Entry, EntryKind, Error, Event, Index, LogTime, Membership, SnapshotMark, StorageError, Time,
+    Engine, Entry, EntryKind, Error, Event, Index, LogTime, Membership, SnapshotMark, StorageError,
+    Time,
 };
 
 use crate::cluster_version::ClusterVersion;
@@ -41,12 +42,19 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             if is_ahead && !self.apply.queue.may_run_ahead() {
                 break;
             }
-            let entry = self.apply.queue.take_loaded().or_else(|| self.log.cache.get(next).cloned());
+            let entry = self
+                .apply
+                .queue
+                .take_loaded()
+                .or_else(|| self.log.cache.get(next).cloned());
             let Some(entry) = entry else {
                 if is_ahead {
                     break;
                 }
-                return self.apply.queue.read_upto(durable, self.log.blocks.epoch(), &mut self.cx);
+                return self
+                    .apply
+                    .queue
+                    .read_upto(durable, self.log.blocks.epoch(), &mut self.cx);
             };
             if next == Index(1)
                 && let Err(cause) = self.members.before_log.check(&self.cx)
@@ -55,13 +63,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             self.apply.queue.dispatch(entry.record_len(), durable);
             if let Some(members) = membership_in(&entry) {
-                self.members.record_membership(self.cx.now, entry.index, members);
+                self.members
+                    .record_membership(self.cx.now, entry.index, members);
             }
             if !self.members.is_steady() {
                 self.members.removal.record_committed(self.cx.now, next);
             }
             self.log_clock.observe_entry(self.cx.now, &entry);
-            if let Some(Agreement { version, cluster_id }) = Agreement::in_entry(&entry) {
+            if let Some(Agreement {
+                version,
+                cluster_id,
+            }) = Agreement::in_entry(&entry)
+            {
                 if let Some(id) = cluster_id {
                     self.cluster_id_committed(id);
                 }
@@ -70,13 +83,22 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             let tickets = self.requests.proposals.take(entry.proposal);
             self.out.apply.push(ApplyWork::Entry { entry, tickets });
         }
-        self.requests.mark_dispatched_before(self.apply.queue.next());
+        self.requests
+            .mark_dispatched_before(self.apply.queue.next());
         // A node that waits to be added does not know the membership that a snapshot has to record.
-        let is_due = self.apply.queue.is_snapshot_due() && !self.engine.membership().voters().is_empty();
+        let is_due =
+            self.apply.queue.is_snapshot_due() && !self.engine.membership().voters().is_empty();
         // A damaged snapshot is never replaced at its own index.
-        let is_due = is_due && !self.apply.repairs.is_damaged(self.apply.queue.next().prev());
+        let is_due = is_due
+            && !self
+                .apply
+                .repairs
+                .is_damaged(self.apply.queue.next().prev());
         // A snapshot must not contain entries that are not durable in this node's log.
-        if is_due && self.apply.queue.next() <= durable.next() && self.apply.queue.begin_snapshot_if_due() {
+        if is_due
+            && self.apply.queue.next() <= durable.next()
+            && self.apply.queue.begin_snapshot_if_due()
+        {
             self.out.apply.push(ApplyWork::Snapshot);
         }
     }
@@ -156,7 +178,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Requests a snapshot of all entries dispatched so far. An existing snapshot is enough if it covers them. `ticket` is returned in
     /// [`Action::AnswerSnapshot`](crate::Action::AnswerSnapshot).
     pub fn take_snapshot(&mut self, ticket: u64) {
-        let is_member = self.members.bootstrap.is_none() && !self.engine.membership().voters().is_empty();
+        let is_member =
+            self.members.bootstrap.is_none() && !self.engine.membership().voters().is_empty();
         self.apply.take_snapshot(ticket, is_member, &mut self.cx);
     }
 
@@ -178,8 +201,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             Err(cause) => {
                 self.cx.warnings.now = now;
-                self.cx.warnings.warn_of_snapshot_failure(self.cx.identity.node, &cause);
-                let error = Error::Refused { reason: format!("a snapshot could not be taken: {cause}") };
+                self.cx
+                    .warnings
+                    .warn_of_snapshot_failure(self.cx.identity.node, &cause);
+                let error = Error::Refused {
+                    reason: format!("a snapshot could not be taken: {cause}"),
+                };
                 self.apply.fail_snapshot_waiters(&error, &mut self.cx);
             }
         }
@@ -189,21 +216,34 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// previous snapshot once no member needs its entries.
     #[cold]
     pub(crate) fn trim_log(&mut self, new: Option<SnapshotMark>) {
-        let Apply { queue, retention, repairs, .. } = &mut self.apply;
+        let Apply {
+            queue,
+            retention,
+            repairs,
+            ..
+        } = &mut self.apply;
         // On a full disk, freeing space has priority.
         let needed = if self.log.disk_space.is_full() {
             NO_INDEX
         } else {
-            retention.lowest_needed(self.cx.now).min(self.transfers.needed())
+            retention
+                .lowest_needed(self.cx.now)
+                .min(self.transfers.needed())
         };
         let is_free = |mark: &mut SnapshotMark| needed > mark.index;
-        let Some(mark) = new.or_else(|| retention.retained_behind.take_if(is_free)) else { return };
-        let keep_from = queue.keep_from(mark.index, needed).max(repairs.keep_from_min());
+        let Some(mark) = new.or_else(|| retention.retained_behind.take_if(is_free)) else {
+            return;
+        };
+        let keep_from = queue
+            .keep_from(mark.index, needed)
+            .max(repairs.keep_from_min());
         retention.retained_behind = (needed <= mark.index).then(|| mark.clone());
         self.step(Event::SnapshotTaken { mark, keep_from });
     }
 }
 
 fn membership_in(entry: &Entry) -> Option<Membership> {
-    (entry.kind == EntryKind::Membership).then(|| Membership::decode(&entry.body).ok()).flatten()
+    (entry.kind == EntryKind::Membership)
+        .then(|| Membership::decode(&entry.body).ok())
+        .flatten()
 }

@@ -17,18 +17,30 @@ pub(crate) struct LogOffsets {
 
 impl LogOffsets {
     pub(crate) const fn new(distance_bytes: u64, lookback_bytes: u64) -> Self {
-        Self { distance_bytes, lookback_bytes, due_bytes: 0, samples: VecDeque::new() }
+        Self {
+            distance_bytes,
+            lookback_bytes,
+            due_bytes: 0,
+            samples: VecDeque::new(),
+        }
     }
 
     /// Records that the log has `bytes` bytes up to entry `index`.
     #[inline]
     pub(crate) fn record(&mut self, index: Index, bytes: u64) {
         if bytes >= self.due_bytes
-            && self.samples.back().is_none_or(|(_, at)| bytes - at >= self.distance_bytes)
+            && self
+                .samples
+                .back()
+                .is_none_or(|(_, at)| bytes - at >= self.distance_bytes)
         {
             self.due_bytes = bytes.saturating_add(self.distance_bytes);
             self.samples.push_back((index, bytes));
-            while self.samples.front().is_some_and(|(_, at)| bytes - at > self.lookback_bytes) {
+            while self
+                .samples
+                .front()
+                .is_some_and(|(_, at)| bytes - at > self.lookback_bytes)
+            {
                 self.samples.pop_front();
             }
         }
@@ -50,9 +62,13 @@ impl LogOffsets {
     /// Returns the first index of the last `bytes` bytes of log up to `index`.
     pub(crate) fn back_from(&self, index: Index, bytes: u64) -> Index {
         let upto = self.samples.partition_point(|(at, _)| *at <= index);
-        let Some((_, end)) = upto.checked_sub(1).map(|last| self.samples[last]) else { return index.next() };
+        let Some((_, end)) = upto.checked_sub(1).map(|last| self.samples[last]) else {
+            return index.next();
+        };
         let first = self.samples.range(..upto).find(|(_, at)| end - at <= bytes);
-        first.map_or(index.next(), |(first, _)| *first).min(index.next())
+        first
+            .map_or(index.next(), |(first, _)| *first)
+            .min(index.next())
     }
 }
 
@@ -66,8 +82,16 @@ mod tests {
         (1..=500).for_each(|entry| offsets.record(Index(entry), entry * 10));
         assert_eq!(offsets.samples.len(), 21);
         assert_eq!(offsets.back_from(Index(496), 100), Index(486));
-        assert_eq!(offsets.back_from(Index(494), 100), Index(481), "the preceding sample counts");
+        assert_eq!(
+            offsets.back_from(Index(494), 100),
+            Index(481),
+            "the preceding sample counts"
+        );
         assert_eq!(offsets.back_from(Index(496), 0), Index(496));
-        assert_eq!(offsets.back_from(Index(3), 100), Index(4), "the samples for that index were dropped");
+        assert_eq!(
+            offsets.back_from(Index(3), 100),
+            Index(4),
+            "the samples for that index were dropped"
+        );
     }
 }

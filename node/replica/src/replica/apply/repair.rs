@@ -85,7 +85,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     fn change_needed_repair(&mut self, repair: Repair) {
         self.apply.repairs.needed = repair;
         if repair == Repair::default() {
-            self.cx.warn("damaged data was replaced with a new snapshot; check the disk".to_owned());
+            self.cx
+                .warn("damaged data was replaced with a new snapshot; check the disk".to_owned());
         }
     }
 
@@ -93,7 +94,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     pub(super) fn load_failed(&mut self, load: &Load, error: &StorageError) {
         let (repairs, first) = (&mut self.apply.repairs, load.range.start);
-        let was_repaired = first <= self.log.compacted && matches!(error, StorageError::Corrupt { .. });
+        let was_repaired =
+            first <= self.log.compacted && matches!(error, StorageError::Corrupt { .. });
         if matches!(load.purpose, LoadPurpose::Peer(_))
             && (first <= repairs.needed.compact_upto || was_repaired)
         {
@@ -106,24 +108,45 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Makes a snapshot due if a repair, a peer or an earlier failure needs it. Proposes an entry if a repair needs a higher index.
     #[cold]
     pub(super) fn advance_repairs(&mut self) {
-        let (now, Repairs { needed, failed_loads, .. }) = (self.cx.now, &mut self.apply.repairs);
-        let ended: Vec<Load> =
-            failed_loads.extract_if(.., |load| load.range.start > needed.compact_upto).collect();
+        let (
+            now,
+            Repairs {
+                needed,
+                failed_loads,
+                ..
+            },
+        ) = (self.cx.now, &mut self.apply.repairs);
+        let ended: Vec<Load> = failed_loads
+            .extract_if(.., |load| load.range.start > needed.compact_upto)
+            .collect();
         for load in ended {
             self.loaded(now, &load, Ok(Vec::new()));
         }
         let apply = &mut self.apply;
-        let Repairs { needed, is_wanted_by_peer, failures, retry_at, .. } = apply.repairs;
+        let Repairs {
+            needed,
+            is_wanted_by_peer,
+            failures,
+            retry_at,
+            ..
+        } = apply.repairs;
         if now < retry_at {
             return;
         }
         let dispatched = apply.queue.next().prev();
-        let replaces = needed.damaged_snapshot.filter(|damaged| *damaged >= apply.snapshot);
+        let replaces = needed
+            .damaged_snapshot
+            .filter(|damaged| *damaged >= apply.snapshot);
         if replaces.is_some_and(|damaged| self.log.commit <= damaged) {
             apply.repairs.retry_at = now + self.cx.config.election_timeout_min;
-            return self.requests.proposals.push_internal(now, InternalProposal::TimeTick, time_tick());
+            return self.requests.proposals.push_internal(
+                now,
+                InternalProposal::TimeTick,
+                time_tick(),
+            );
         }
-        let compacts = self.log.compacted < needed.compact_upto && needed.compact_upto <= dispatched;
+        let compacts =
+            self.log.compacted < needed.compact_upto && needed.compact_upto <= dispatched;
         let retries = failures > 0 && apply.queue.takes_snapshots();
         if replaces.is_some() || compacts || retries || is_wanted_by_peer {
             apply.queue.want_snapshot(true);
@@ -143,7 +166,10 @@ mod tests {
             repairs.retry_at.since(Time::ZERO).as_secs()
         });
         assert_eq!(backoffs, [5, 10, 20, 40, 80, 160, 160, 160]);
-        assert!(repairs.has_work() && !repairs.is_pending(), "a retry does not keep a group awake");
+        assert!(
+            repairs.has_work() && !repairs.is_pending(),
+            "a retry does not keep a group awake"
+        );
         repairs.end_snapshot(Time::ZERO, false);
         assert!(!repairs.has_work());
     }

@@ -36,19 +36,37 @@ struct Lagging {
 
 impl LogRetention {
     pub(crate) const fn new(timeout: Duration) -> Self {
-        Self { timeout, lagging: BTreeMap::new(), retained_behind: None }
+        Self {
+            timeout,
+            lagging: BTreeMap::new(),
+            retained_behind: None,
+        }
     }
 
     /// Records that `member` will need all entries from `next` on.
     pub(crate) fn retain_for(&mut self, now: Time, member: NodeId, next: Index) {
-        self.lagging.insert(member, Lagging { next, until: now + self.timeout });
+        self.lagging.insert(
+            member,
+            Lagging {
+                next,
+                until: now + self.timeout,
+            },
+        );
     }
 
     /// Records that entries were sent. `end` is the last index of the log.
     pub(crate) fn record_sent(&mut self, now: Time, sent: &Sent, end: Index) {
-        let Sent { to: member, first, last, bytes: _ } = *sent;
+        let Sent {
+            to: member,
+            first,
+            last,
+            bytes: _,
+        } = *sent;
         // If the log may have holes, new entries are sent alongside the missing entries, and do not show the member's progress.
-        let known = self.lagging.get(&member).filter(|lagging| lagging.until > now);
+        let known = self
+            .lagging
+            .get(&member)
+            .filter(|lagging| lagging.until > now);
         if known.is_some_and(|lagging| first > lagging.next) {
             return;
         }
@@ -62,7 +80,11 @@ impl LogRetention {
     /// Returns the lowest index that a lagging member needs.
     pub(crate) fn lowest_needed(&mut self, now: Time) -> Index {
         self.lagging.retain(|_, lagging| lagging.until > now);
-        self.lagging.values().map(|lagging| lagging.next).min().unwrap_or(NO_INDEX)
+        self.lagging
+            .values()
+            .map(|lagging| lagging.next)
+            .min()
+            .unwrap_or(NO_INDEX)
     }
 }
 
@@ -74,7 +96,12 @@ mod tests {
     const PEER: NodeId = NodeId(2);
 
     fn sent(first: u64, last: u64) -> Sent {
-        Sent { to: PEER, first: Index(first), last: Index(last), bytes: 100 }
+        Sent {
+            to: PEER,
+            first: Index(first),
+            last: Index(last),
+            bytes: 100,
+        }
     }
 
     #[test]
@@ -84,7 +111,11 @@ mod tests {
         retention.record_sent(now, &sent(10, 14), Index(20));
         assert_eq!(retention.lowest_needed(now), Index(15));
         retention.record_sent(now, &sent(12, 13), Index(20));
-        assert_eq!(retention.lowest_needed(now), Index(14), "a retransmission lowers the needed index");
+        assert_eq!(
+            retention.lowest_needed(now),
+            Index(14),
+            "a retransmission lowers the needed index"
+        );
         retention.record_sent(now, &sent(14, 20), Index(20));
         assert_eq!(retention.lowest_needed(now), NO_INDEX);
     }
@@ -97,7 +128,11 @@ mod tests {
         assert_eq!(retention.lowest_needed(now), Index(10));
         let later = now + TIMEOUT;
         retention.record_sent(later, &sent(30, 31), Index(40));
-        assert_eq!(retention.lowest_needed(later), Index(32), "an expired record is replaced");
+        assert_eq!(
+            retention.lowest_needed(later),
+            Index(32),
+            "an expired record is replaced"
+        );
     }
 
     #[test]

@@ -34,7 +34,12 @@ impl Apply {
         } else {
             return self.waiters.0.push((ticket, upto));
         };
-        cx.actions.push(Action::AnswerSnapshot(ticket, Err(Error::Refused { reason: reason.to_owned() })));
+        cx.actions.push(Action::AnswerSnapshot(
+            ticket,
+            Err(Error::Refused {
+                reason: reason.to_owned(),
+            }),
+        ));
     }
 
     /// Completes the requests that the newest snapshot covers, and schedules a snapshot for the other requests.
@@ -50,13 +55,15 @@ impl Apply {
     fn complete_covered(&mut self, cx: &mut Context) {
         let snapshot = self.snapshot;
         let covered = self.waiters.0.extract_if(.., |(_, upto)| *upto <= snapshot);
-        cx.actions.extend(covered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
+        cx.actions
+            .extend(covered.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Ok(snapshot))));
     }
 
     /// Fails all pending snapshot requests with `error`.
     pub(crate) fn fail_snapshot_waiters(&mut self, error: &Error, cx: &mut Context) {
         let failed = self.waiters.0.drain(..);
-        cx.actions.extend(failed.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Err(error.clone()))));
+        cx.actions
+            .extend(failed.map(|(ticket, _)| Action::AnswerSnapshot(ticket, Err(error.clone()))));
     }
 }
 
@@ -70,7 +77,10 @@ mod tests {
         let mut cx = context(2);
         let mut apply = Apply::recover(&cx.config, Index::ZERO);
         apply.take_snapshot(1, true, &mut cx);
-        assert!(matches!(cx.actions.pop(), Some(Action::AnswerSnapshot(1, Err(Error::Refused { .. })))));
+        assert!(matches!(
+            cx.actions.pop(),
+            Some(Action::AnswerSnapshot(1, Err(Error::Refused { .. })))
+        ));
         apply.queue.dispatch(100, Index(1));
         apply.take_snapshot(2, true, &mut cx);
         apply.complete_snapshot_waiters(&mut cx);

@@ -17,7 +17,12 @@ pub(crate) struct Cache {
 
 impl Cache {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { slots: VecDeque::new(), base: Index(1), bytes: 0, bytes_max }
+        Self {
+            slots: VecDeque::new(),
+            base: Index(1),
+            bytes: 0,
+            bytes_max,
+        }
     }
 
     pub(crate) const fn set_bytes_max(&mut self, bytes_max: usize) {
@@ -128,7 +133,9 @@ mod tests {
     use crate::fixtures::entry;
 
     fn cached_indexes(cache: &Cache) -> Vec<u64> {
-        (0..100).filter(|index| cache.get(Index(*index)).is_some()).collect()
+        (0..100)
+            .filter(|index| cache.get(Index(*index)).is_some())
+            .collect()
     }
 
     #[test]
@@ -146,7 +153,9 @@ mod tests {
     #[test]
     fn cache_holes_overwrites_and_truncation_keep_contents_correct() {
         let mut cache = Cache::new(1 << 20);
-        [5, 7, 9, 7].into_iter().for_each(|index| cache.put(entry(index, vec![0; 10])));
+        [5, 7, 9, 7]
+            .into_iter()
+            .for_each(|index| cache.put(entry(index, vec![0; 10])));
         assert_eq!(cached_indexes(&cache), [5, 7, 9]);
         assert_eq!(cache.bytes, 3 * (HEADER_BYTES + 10));
         cache.truncate_from(Index(8));
@@ -157,6 +166,9 @@ mod tests {
         cache.put(entry(50, vec![0; 10]));
         assert_eq!(cached_indexes(&cache), [50]);
         cache.put(entry(47, vec![0; 10]));
-        assert_eq!((cached_indexes(&cache), cache.base), (vec![47, 50], Index(47)));
+        assert_eq!(
+            (cached_indexes(&cache), cache.base),
+            (vec![47, 50], Index(47))
+        );
     }
 }

@@ -19,7 +19,10 @@ pub(crate) struct DiskSpaceMonitor {
 
 impl DiskSpaceMonitor {
     pub(crate) const fn new() -> Self {
-        Self { disk_space: DiskSpace::Ample, transfer_at: Time::ZERO }
+        Self {
+            disk_space: DiskSpace::Ample,
+            transfer_at: Time::ZERO,
+        }
     }
 
     pub(crate) fn is_full(&self) -> bool {
@@ -31,7 +34,8 @@ impl DiskSpaceMonitor {
         if mutated("node/full-log-takes-commands") {
             return true;
         }
-        let has_commands = |entry: &Entry| matches!(entry.kind, EntryKind::Commands | EntryKind::Sessions);
+        let has_commands =
+            |entry: &Entry| matches!(entry.kind, EntryKind::Commands | EntryKind::Sessions);
         self.disk_space != DiskSpace::Spent || !entries.iter().any(has_commands)
     }
 
@@ -43,7 +47,8 @@ impl DiskSpaceMonitor {
         if !self.is_full() {
             self.transfer_at = Time::ZERO;
         }
-        if let Some(warning) = disk_space.note_of_change(std::mem::replace(&mut self.disk_space, disk_space))
+        if let Some(warning) =
+            disk_space.note_of_change(std::mem::replace(&mut self.disk_space, disk_space))
         {
             cx.warn(warning.to_owned());
         }
@@ -79,11 +84,20 @@ mod tests {
         assert!(!space.is_transfer_due(&leader));
         space.set_disk_space(DiskSpace::Scarce, &mut leader);
         assert!(space.is_transfer_due(&leader) && !space.is_transfer_due(&leader));
-        assert_eq!(space.next_transfer(&context(2)), Time::MAX, "a follower has no leadership to transfer");
+        assert_eq!(
+            space.next_transfer(&context(2)),
+            Time::MAX,
+            "a follower has no leadership to transfer"
+        );
         leader.now = space.next_transfer(&leader);
         assert!(space.is_transfer_due(&leader));
         space.set_disk_space(DiskSpace::Ample, &mut leader);
         assert!(!space.is_full() && space.next_transfer(&leader) == Time::MAX);
-        assert_eq!(leader.warnings.texts().len(), 2, "{:?}", leader.warnings.texts());
+        assert_eq!(
+            leader.warnings.texts().len(),
+            2,
+            "{:?}",
+            leader.warnings.texts()
+        );
     }
 }

@@ -46,7 +46,11 @@ impl EntryBlocks {
         range: EntryRange,
         cache: &Cache,
     ) -> Result<Block, Option<Load>> {
-        if let Some((_, block)) = self.block.as_ref().filter(|(requested, _)| *requested == range) {
+        if let Some((_, block)) = self
+            .block
+            .as_ref()
+            .filter(|(requested, _)| *requested == range)
+        {
             return Ok(block.clone());
         }
         if cache.get(range.first).is_some() {
@@ -55,7 +59,11 @@ impl EntryBlocks {
             self.block = Some((range, block.clone()));
             return Ok(block);
         }
-        if let Some(loaded) = self.loaded.remove(&to).filter(|entries| entries[0].index == range.first) {
+        if let Some(loaded) = self
+            .loaded
+            .remove(&to)
+            .filter(|entries| entries[0].index == range.first)
+        {
             let entries = loaded.iter().take_while(|entry| entry.index <= range.last);
             return Ok(encode_block(&mut self.scratch, entries, range));
         }
@@ -82,7 +90,10 @@ impl EntryBlocks {
 
     /// Discards the cached block if the write of entry `index` may have made it stale.
     pub(crate) fn invalidate_block(&mut self, index: Index) {
-        let mut overwritten = self.block.as_ref().is_some_and(|(_, block)| index <= block.last);
+        let mut overwritten = self
+            .block
+            .as_ref()
+            .is_some_and(|(_, block)| index <= block.last);
         overwritten &= !mutated("node/stale-block-shipped");
         if overwritten {
             self.block = None;
@@ -112,7 +123,8 @@ fn encode_block<'a>(
     let (mut last, mut bytes) = (range.first, 0);
     let fits = |entry: &&Entry| {
         let bytes_with_entry = bytes + Attachment::encoded_len_max(entry);
-        let fits = entry.index <= last.next() && (bytes_with_entry <= range.bytes_max || bytes == 0);
+        let fits =
+            entry.index <= last.next() && (bytes_with_entry <= range.bytes_max || bytes == 0);
         if fits {
             (last, bytes) = (entry.index, bytes_with_entry);
         }
@@ -126,7 +138,11 @@ fn encode_block<'a>(
             Attachment::of_many(first.into_iter().chain(entries).take(count), out)
         }
     };
-    Block { first: range.first, last, attachment }
+    Block {
+        first: range.first,
+        last,
+        attachment,
+    }
 }
 
 #[cfg(test)]
@@ -135,45 +151,84 @@ mod tests {
     use crate::fixtures::entry;
 
     fn sent_entries(blocks: &mut EntryBlocks, cache: &Cache, bytes_max: usize) -> Vec<Entry> {
-        let range = EntryRange { first: Index(1), last: Index(2), bytes_max };
-        let block = blocks.fill(NodeId(2), range, cache).expect("all entries are cached");
+        let range = EntryRange {
+            first: Index(1),
+            last: Index(2),
+            bytes_max,
+        };
+        let block = blocks
+            .fill(NodeId(2), range, cache)
+            .expect("all entries are cached");
         let mut entries = Vec::new();
-        block.attachment.entries(&mut entries).expect("the entries decode");
-        assert_eq!((block.first, Some(block.last)), (Index(1), entries.last().map(|entry| entry.index)));
+        block
+            .attachment
+            .entries(&mut entries)
+            .expect("the entries decode");
+        assert_eq!(
+            (block.first, Some(block.last)),
+            (Index(1), entries.last().map(|entry| entry.index))
+        );
         entries
     }
 
     #[test]
     fn cached_block_after_overwrite_or_truncation_is_discarded() {
         let (mut blocks, mut cache) = (EntryBlocks::default(), Cache::new(1 << 20));
-        [entry(1, "a"), entry(2, "b")].into_iter().for_each(|entry| cache.put(entry));
-        assert_eq!(sent_entries(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "b")]);
+        [entry(1, "a"), entry(2, "b")]
+            .into_iter()
+            .for_each(|entry| cache.put(entry));
+        assert_eq!(
+            sent_entries(&mut blocks, &cache, 1 << 20),
+            [entry(1, "a"), entry(2, "b")]
+        );
         cache.put(entry(2, "c"));
         blocks.invalidate_block(Index(2));
-        assert_eq!(sent_entries(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "c")]);
+        assert_eq!(
+            sent_entries(&mut blocks, &cache, 1 << 20),
+            [entry(1, "a"), entry(2, "c")]
+        );
         cache.truncate_from(Index(2));
         blocks.invalidate_all();
         cache.put(entry(2, "d"));
-        assert_eq!(sent_entries(&mut blocks, &cache, 1 << 20), [entry(1, "a"), entry(2, "d")]);
+        assert_eq!(
+            sent_entries(&mut blocks, &cache, 1 << 20),
+            [entry(1, "a"), entry(2, "d")]
+        );
     }
 
     #[test]
     fn fill_over_byte_limit_sends_at_least_first_entry() {
         let (mut cache, entries) = (Cache::new(1 << 20), [entry(1, "aa"), entry(2, "b")]);
-        let both = entries.iter().map(Attachment::encoded_len_max).sum::<usize>();
+        let both = entries
+            .iter()
+            .map(Attachment::encoded_len_max)
+            .sum::<usize>();
         entries.into_iter().for_each(|entry| cache.put(entry));
         for (bytes_max, count) in [(both, 2), (both - 1, 1), (1, 1)] {
-            assert_eq!(sent_entries(&mut EntryBlocks::default(), &cache, bytes_max).len(), count);
+            assert_eq!(
+                sent_entries(&mut EntryBlocks::default(), &cache, bytes_max).len(),
+                count
+            );
         }
     }
 
     #[test]
     fn loaded_entries_after_truncation_are_discarded() {
         let (mut blocks, cache) = (EntryBlocks::default(), Cache::new(1 << 20));
-        let range = EntryRange { first: Index(1), last: Index(1), bytes_max: 1 << 20 };
-        let load = blocks.fill(NodeId(2), range, &cache).unwrap_err().expect("the entry is not cached");
+        let range = EntryRange {
+            first: Index(1),
+            last: Index(1),
+            bytes_max: 1 << 20,
+        };
+        let load = blocks
+            .fill(NodeId(2), range, &cache)
+            .unwrap_err()
+            .expect("the entry is not cached");
         blocks.invalidate_all();
         blocks.store_loaded(NodeId(2), load.epoch, vec![entry(1, "a")]);
-        assert!(blocks.fill(NodeId(2), range, &cache).is_err(), "the entry is read again");
+        assert!(
+            blocks.fill(NodeId(2), range, &cache).is_err(),
+            "the entry is read again"
+        );
     }
 }

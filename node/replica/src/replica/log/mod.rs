@@ -47,7 +47,9 @@ impl<M> LogState<M> {
 
     /// Queues the engine's log writes and updates the cache. Adds the origin to each hard state.
     pub(crate) fn take_writes(&mut self, effects: &mut Effects<M>, origin: &mut StoredOrigin) {
-        let Some((seq, batch)) = effects.take_batch() else { return };
+        let Some((seq, batch)) = effects.take_batch() else {
+            return;
+        };
         let mut has_hard_state = false;
         for op in batch.ops() {
             match op {
@@ -71,7 +73,14 @@ impl<M> LogState<M> {
                 Op::SnapshotMark(_) | Op::Watermark(_) => {}
             }
         }
-        self.writes.queue(seq, if has_hard_state { origin.add_to(batch) } else { batch });
+        self.writes.queue(
+            seq,
+            if has_hard_state {
+                origin.add_to(batch)
+            } else {
+                batch
+            },
+        );
     }
 
     /// Returns the highest index that is both committed and durable on this node.

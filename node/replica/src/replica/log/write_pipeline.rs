@@ -54,7 +54,11 @@ impl<M> Default for WritePipeline<M> {
 impl<M> WritePipeline<M> {
     /// Records that write `seq` contains entry `index`.
     pub fn put(&mut self, seq: WriteSeq, index: Index) {
-        while self.undurable.back().is_some_and(|(_, lowest)| *lowest >= index) {
+        while self
+            .undurable
+            .back()
+            .is_some_and(|(_, lowest)| *lowest >= index)
+        {
             self.undurable.pop_back();
         }
         self.undurable.push_back((seq, index));
@@ -92,7 +96,10 @@ impl<M> WritePipeline<M> {
     }
 
     /// Takes the queued writes however much is in flight, as the last batch of a node that stops. `unsubmitted` precedes them.
-    pub(crate) fn last_write(&mut self, unsubmitted: Option<(WriteSeq, Batch)>) -> (WriteSeq, Batch) {
+    pub(crate) fn last_write(
+        &mut self,
+        unsubmitted: Option<(WriteSeq, Batch)>,
+    ) -> (WriteSeq, Batch) {
         let mut batch = unsubmitted.map(|(_, batch)| batch).unwrap_or_default();
         batch.merge(std::mem::take(&mut self.queued));
         (self.queued_seq, batch)
@@ -100,13 +107,20 @@ impl<M> WritePipeline<M> {
 
     /// Records that all writes up to `seq` are durable.
     pub fn durable(&mut self, seq: WriteSeq) {
-        assert!(seq <= self.queued_seq, "the storage reports only submitted writes as durable");
+        assert!(
+            seq <= self.queued_seq,
+            "the storage reports only submitted writes as durable"
+        );
         self.durable = self.durable.max(seq);
         while let Some((_, bytes)) = self.in_flight.front().filter(|(write, _)| *write <= seq) {
             self.in_flight_bytes -= bytes;
             self.in_flight.pop_front();
         }
-        while self.undurable.front().is_some_and(|(write, _)| *write <= seq) {
+        while self
+            .undurable
+            .front()
+            .is_some_and(|(write, _)| *write <= seq)
+        {
             self.undurable.pop_front();
         }
     }
@@ -138,7 +152,9 @@ impl<M> WritePipeline<M> {
 
     /// Returns the lowest index that is not durable, or `u64::MAX` if all entries are durable.
     pub fn first_undurable(&self) -> Index {
-        self.undurable.front().map_or(Index(u64::MAX), |(_, lowest)| *lowest)
+        self.undurable
+            .front()
+            .map_or(Index(u64::MAX), |(_, lowest)| *lowest)
     }
 
     /// Holds `message` until write `seq` is durable.
@@ -153,7 +169,9 @@ impl<M> WritePipeline<M> {
 
     /// Returns whether the write of the first held message is durable.
     pub(crate) fn may_release(&self) -> bool {
-        self.held.front().is_some_and(|(seq, _)| *seq <= self.durable)
+        self.held
+            .front()
+            .is_some_and(|(seq, _)| *seq <= self.durable)
     }
 
     /// Takes the first held message, if its write is durable.
@@ -173,7 +191,9 @@ mod tests {
     use crate::fixtures::entry;
 
     fn batch(mark: u64) -> Batch {
-        [Op::Watermark(Index(mark)), Op::TruncateFrom(Index(mark))].into_iter().collect()
+        [Op::Watermark(Index(mark)), Op::TruncateFrom(Index(mark))]
+            .into_iter()
+            .collect()
     }
 
     fn put(bytes: usize) -> Batch {
@@ -225,7 +245,15 @@ mod tests {
 
         for _ in 0..HELD_MAX {
             let after = After::Durable(WriteSeq(2));
-            writes.hold(WriteSeq(2), Outgoing { to: NodeId(2), after, message: (), entries: None });
+            writes.hold(
+                WriteSeq(2),
+                Outgoing {
+                    to: NodeId(2),
+                    after,
+                    message: (),
+                    entries: None,
+                },
+            );
         }
         assert!(writes.is_behind());
         writes.durable(WriteSeq(2));
@@ -238,7 +266,10 @@ mod tests {
         writes.queue(WriteSeq(1), [Op::Watermark(Index(1))].into_iter().collect());
         assert_eq!(writes.next_write().unwrap().0, WriteSeq(1));
         assert!(writes.is_idle());
-        writes.queue(WriteSeq(2), [Op::TruncateFrom(Index(1))].into_iter().collect());
+        writes.queue(
+            WriteSeq(2),
+            [Op::TruncateFrom(Index(1))].into_iter().collect(),
+        );
         assert_eq!(writes.next_write().unwrap().0, WriteSeq(2));
     }
 

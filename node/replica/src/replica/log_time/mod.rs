@@ -66,7 +66,9 @@ impl LogClock {
     /// Returns the log time, based on a majority of clocks. Returns `None` after startup, while responses that could change it are
     /// outstanding.
     pub(crate) fn log_time(&self, now: Time) -> Option<LogTime> {
-        self.timekeeper.time(now).filter(|_| self.timekeeper.is_known(now))
+        self.timekeeper
+            .time(now)
+            .filter(|_| self.timekeeper.is_known(now))
     }
 
     /// Returns whether this member's wall clock is skewed.
@@ -89,7 +91,8 @@ impl LogClock {
         may_have_sessions: bool,
         cx: &mut Context,
     ) -> bool {
-        self.timekeeper.advance(cx.now, cx.wall, members, cx.identity.node, timeout);
+        self.timekeeper
+            .advance(cx.now, cx.wall, members, cx.identity.node, timeout);
         if cx.now < self.query_at && !(cx.leads() && self.polled_in < cx.engine_status.generation) {
             return false;
         }
@@ -102,12 +105,23 @@ impl LogClock {
     fn poll(&mut self, members: &Membership, cx: &mut Context) {
         let (node, incarnation) = (cx.identity.node, cx.identity.incarnation);
         self.polled_in = cx.engine_status.generation;
-        let others = members.voters().iter().copied().filter(|voter| *voter != node);
-        let has_all_reports =
-            self.timekeeper.is_settled(cx.now) || self.timekeeper.has_accurate_reports(others.clone());
-        self.query_at = cx.now + cx.config.heartbeat * if has_all_reports { POLL_HEARTBEATS } else { 1 };
+        let others = members
+            .voters()
+            .iter()
+            .copied()
+            .filter(|voter| *voter != node);
+        let has_all_reports = self.timekeeper.is_settled(cx.now)
+            || self.timekeeper.has_accurate_reports(others.clone());
+        self.query_at =
+            cx.now + cx.config.heartbeat * if has_all_reports { POLL_HEARTBEATS } else { 1 };
         for voter in others {
-            cx.send(voter, PeerMessage::Clocks(ClockMessage::Query { incarnation, asked: cx.now }));
+            cx.send(
+                voter,
+                PeerMessage::Clocks(ClockMessage::Query {
+                    incarnation,
+                    asked: cx.now,
+                }),
+            );
         }
     }
 
@@ -118,20 +132,35 @@ impl LogClock {
             self.idle.wait_ms = entry.time.millis_since(self.idle.since).saturating_mul(2);
         } else if entry.kind.has_commands() {
             let has_sessions = self.idle.has_sessions || entry.kind == EntryKind::Sessions;
-            self.idle = IdlePeriod { since: entry.time, wait_ms: FIRST_TICK_MS, has_sessions };
+            self.idle = IdlePeriod {
+                since: entry.time,
+                wait_ms: FIRST_TICK_MS,
+                has_sessions,
+            };
         }
     }
 
     /// Returns whether this node should propose a time tick. Sessions expire by log time, which only entries advance. So without client
     /// writes, the leader or the first voter proposes ticks at growing intervals.
     #[cold]
-    fn is_time_tick_due(&mut self, members: &Membership, may_have_sessions: bool, cx: &Context) -> bool {
-        let Some(time) = self.log_time(cx.now) else { return false };
+    fn is_time_tick_due(
+        &mut self,
+        members: &Membership,
+        may_have_sessions: bool,
+        cx: &Context,
+    ) -> bool {
+        let Some(time) = self.log_time(cx.now) else {
+            return false;
+        };
         let is_first_voter = || members.voters().first() == Some(&cx.identity.node);
         let is_proposer = cx.leads() || cx.engine_status.role == Role::Peer && is_first_voter();
         let idle = &mut self.idle;
         if idle.since == LogTime::ZERO {
-            *idle = IdlePeriod { since: time, wait_ms: FIRST_TICK_MS, has_sessions: may_have_sessions };
+            *idle = IdlePeriod {
+                since: time,
+                wait_ms: FIRST_TICK_MS,
+                has_sessions: may_have_sessions,
+            };
         }
         let is_needed = idle.has_sessions && idle.wait_ms <= TICK_INTERVAL_MAX_MS;
         let is_due = is_proposer && is_needed && time.millis_since(idle.since) >= idle.wait_ms;
@@ -154,15 +183,20 @@ impl LogClock {
         match message {
             ClockMessage::Query { incarnation, asked } => {
                 let reading = self.timekeeper.reading(cx.now, cx.wall);
-                cx.send(from, PeerMessage::Clocks(ClockMessage::Reading { incarnation, asked, reading }));
+                cx.send(
+                    from,
+                    PeerMessage::Clocks(ClockMessage::Reading {
+                        incarnation,
+                        asked,
+                        reading,
+                    }),
+                );
                 false
             }
             // The query came from an earlier incarnation, which had another monotonic clock.
-            ClockMessage::Reading { incarnation, asked, .. }
-                if incarnation != cx.identity.incarnation || asked > cx.now =>
-            {
-                false
-            }
+            ClockMessage::Reading {
+                incarnation, asked, ..
+            } if incarnation != cx.identity.incarnation || asked > cx.now => false,
             ClockMessage::Reading { asked, reading, .. } => {
                 self.timekeeper.record_reading(from, asked, cx.now, reading);
                 let skews = self.timekeeper.skews(cx.now, cx.wall, members, from);
@@ -175,11 +209,19 @@ impl LogClock {
     /// Warns when this member's wall clock becomes skewed or correct again. `skews` are the offsets in milliseconds of this member's clock
     /// and of a peer's clock from the median. Returns whether the peer's clock is correct.
     fn check_own_skew(&mut self, skews: Option<(i64, i64)>, cx: &mut Context) -> bool {
-        let Some((ahead_ms, other_ahead_ms)) = skews else { return false };
-        let (skew, skew_max) = (Duration::from_millis(ahead_ms.unsigned_abs()), cx.config.clock_ahead_max);
+        let Some((ahead_ms, other_ahead_ms)) = skews else {
+            return false;
+        };
+        let (skew, skew_max) = (
+            Duration::from_millis(ahead_ms.unsigned_abs()),
+            cx.config.clock_ahead_max,
+        );
         match self.skew {
             None if skew > skew_max => {
-                let (seconds, direction) = (skew.as_secs(), if ahead_ms > 0 { "ahead of" } else { "behind" });
+                let (seconds, direction) = (
+                    skew.as_secs(),
+                    if ahead_ms > 0 { "ahead of" } else { "behind" },
+                );
                 cx.warn(format!(
                     "this node's wall clock is {seconds} s {direction} those of the other members; set it right, \
                      and see that it is kept so (NTP). Log time follows the other members' clocks"
@@ -187,7 +229,10 @@ impl LogClock {
                 self.skew = Some(Skew::default());
             }
             Some(_) if skew <= skew_max / 2 => {
-                cx.warn("this node's wall clock agrees with those of the other members again".to_owned());
+                cx.warn(
+                    "this node's wall clock agrees with those of the other members again"
+                        .to_owned(),
+                );
                 self.skew = None;
             }
             _ => {}
@@ -197,7 +242,9 @@ impl LogClock {
 
     /// Returns whether this node is a leader with a skewed clock whose transfer backoff has passed. If so, starts the next backoff.
     fn is_transfer_due(&mut self, can_transfer: bool, cx: &Context) -> bool {
-        let Some(skew) = self.skew.as_mut().filter(|skew| !skew.has_transferred) else { return false };
+        let Some(skew) = self.skew.as_mut().filter(|skew| !skew.has_transferred) else {
+            return false;
+        };
         if !cx.leads() {
             skew.has_transferred = skew.attempts > 0;
             return false;
@@ -223,9 +270,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         } else {
             timing.election_timeout_max * 2
         };
-        let (members, may_have_sessions) = (self.engine.membership(), self.apply.snapshot > Index::ZERO);
-        if self.log_clock.exchange(members, timeout, may_have_sessions, &mut self.cx) {
-            self.requests.proposals.push_internal(self.cx.now, InternalProposal::TimeTick, time_tick());
+        let (members, may_have_sessions) =
+            (self.engine.membership(), self.apply.snapshot > Index::ZERO);
+        if self
+            .log_clock
+            .exchange(members, timeout, may_have_sessions, &mut self.cx)
+        {
+            self.requests.proposals.push_internal(
+                self.cx.now,
+                InternalProposal::TimeTick,
+                time_tick(),
+            );
         }
     }
 
@@ -237,9 +292,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if let Some(placement) = &mut self.placement {
             placement.clock_message_received(from, message, &self.cx);
         }
-        let can_transfer = E::CAPABILITIES.leadership_transfer && !self.members.admin.is_transferring;
+        let can_transfer =
+            E::CAPABILITIES.leadership_transfer && !self.members.admin.is_transferring;
         let members = self.engine.membership();
-        if self.log_clock.handle_message(from, message, members, can_transfer, &mut self.cx) {
+        if self
+            .log_clock
+            .handle_message(from, message, members, can_transfer, &mut self.cx)
+        {
             self.transfer_leadership_to(Some(from));
         }
     }

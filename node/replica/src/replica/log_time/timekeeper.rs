@@ -44,7 +44,9 @@ struct Offset(i64);
 
 impl Offset {
     fn of(reading_time: LogTime, now: Time) -> Self {
-        let reading_time = i64::try_from(reading_time.0).unwrap_or(i64::MAX).saturating_mul(1000);
+        let reading_time = i64::try_from(reading_time.0)
+            .unwrap_or(i64::MAX)
+            .saturating_mul(1000);
         Self(reading_time.saturating_sub(micros(now)))
     }
 
@@ -54,8 +56,14 @@ impl Offset {
 
     /// Returns the monotonic time at which this clock shows `reading_time`.
     fn monotonic_time_of(self, reading_time: LogTime) -> Time {
-        let reading_time = i64::try_from(reading_time.0).unwrap_or(i64::MAX).saturating_mul(1000);
-        Time(u64::try_from(reading_time.saturating_sub(self.0)).unwrap_or_default().saturating_mul(1000))
+        let reading_time = i64::try_from(reading_time.0)
+            .unwrap_or(i64::MAX)
+            .saturating_mul(1000);
+        Time(
+            u64::try_from(reading_time.saturating_sub(self.0))
+                .unwrap_or_default()
+                .saturating_mul(1000),
+        )
     }
 
     const fn ahead_of(self, other: Self) -> i64 {
@@ -111,12 +119,25 @@ impl Timekeeper {
     /// Returns the readings that this member reports to its peers.
     pub(crate) fn reading(&self, now: Time, wall: LogTime) -> ClockReading {
         let is_majority_based = self.is_majority_based && self.is_settled(now);
-        ClockReading { wall: Some(wall), log: self.time(now).filter(|_| is_majority_based) }
+        ClockReading {
+            wall: Some(wall),
+            log: self.time(now).filter(|_| is_majority_based),
+        }
     }
 
     /// Records a peer's readings, which respond to a query that was sent at `asked`.
-    pub(crate) fn record_reading(&mut self, from: NodeId, asked: Time, now: Time, reading: ClockReading) {
-        let known = self.others.get(&from).and_then(|reported| reported.wall).zip(reading.wall);
+    pub(crate) fn record_reading(
+        &mut self,
+        from: NodeId,
+        asked: Time,
+        now: Time,
+        reading: ClockReading,
+    ) {
+        let known = self
+            .others
+            .get(&from)
+            .and_then(|reported| reported.wall)
+            .zip(reading.wall);
         let round_trip = now.since(asked);
         let read_at = match known {
             _ if round_trip <= ROUND_TRIP_MAX => asked + round_trip / 2,
@@ -127,7 +148,14 @@ impl Timekeeper {
         self.has_new_report |= !self.is_settled(now);
         let offset = |reading_time| Offset::of(reading_time, read_at);
         let (wall, log) = (reading.wall.map(offset), reading.log.map(offset));
-        self.others.insert(from, ClockOffsets { wall, log, is_accurate: round_trip <= ROUND_TRIP_MAX });
+        self.others.insert(
+            from,
+            ClockOffsets {
+                wall,
+                log,
+                is_accurate: round_trip <= ROUND_TRIP_MAX,
+            },
+        );
     }
 
     /// Records that an entry or a snapshot has the log time `time`.
@@ -149,7 +177,10 @@ impl Timekeeper {
         timeout: Duration,
     ) {
         self.node = node;
-        if self.log.is_none() || now >= self.corrected_at + CORRECTION_INTERVAL || self.has_new_report {
+        if self.log.is_none()
+            || now >= self.corrected_at + CORRECTION_INTERVAL
+            || self.has_new_report
+        {
             self.correct(now, wall, members, timeout);
         }
     }
@@ -167,19 +198,25 @@ impl Timekeeper {
         let Some(log) = self.log.filter(|_| self.is_settled(now)) else {
             if members.quorum_holds(|node| node == self.node || self.others.contains_key(&node)) {
                 let settles_at = now + timeout;
-                self.settles_at = Some(self.settles_at.map_or(settles_at, |before| before.min(settles_at)));
+                self.settles_at = Some(
+                    self.settles_at
+                        .map_or(settles_at, |before| before.min(settles_at)),
+                );
                 self.is_majority_based = is_majority || majority_log_time.is_some();
-                self.has_enough_reports = self.can_ignore_missing_reports(members) || is_of_majority;
+                self.has_enough_reports =
+                    self.can_ignore_missing_reports(members) || is_of_majority;
                 self.log = Some(majority_log_time.unwrap_or(median).max(newest));
             }
             return;
         };
         let behind = median.ahead_of(log);
         // Either this member's monotonic clock stood still, as on a suspended machine, or it set its log time from too few reports.
-        let is_far_off =
-            |majority_log_time: &Offset| majority_log_time.ahead_of(log).saturating_abs() > RESYNC_MICROS;
-        let corrected = if let Some(majority_log_time) =
-            majority_log_time.filter(is_far_off).filter(|_| is_of_majority)
+        let is_far_off = |majority_log_time: &Offset| {
+            majority_log_time.ahead_of(log).saturating_abs() > RESYNC_MICROS
+        };
+        let corrected = if let Some(majority_log_time) = majority_log_time
+            .filter(is_far_off)
+            .filter(|_| is_of_majority)
         {
             majority_log_time
         } else if behind >= STEP_MICROS {
@@ -196,7 +233,10 @@ impl Timekeeper {
     /// Release 0.1.0 reports no clocks, so there is also nothing to wait for if a voter runs it.
     fn can_ignore_missing_reports(&self, members: &Membership) -> bool {
         self.others.values().any(|reported| reported.wall.is_none())
-            || members.voters().iter().all(|voter| self.wall_of(*voter).is_some())
+            || members
+                .voters()
+                .iter()
+                .all(|voter| self.wall_of(*voter).is_some())
             || agreed(members, |voter| self.wall_of(voter)).is_some()
     }
 
@@ -207,7 +247,11 @@ impl Timekeeper {
 
     /// Returns whether each of `voters` has responded with a short round trip, so that another poll would add nothing yet.
     pub(crate) fn has_accurate_reports(&self, mut voters: impl Iterator<Item = NodeId>) -> bool {
-        voters.all(|voter| self.others.get(&voter).is_some_and(|report| report.is_accurate))
+        voters.all(|voter| {
+            self.others
+                .get(&voter)
+                .is_some_and(|report| report.is_accurate)
+        })
     }
 
     /// Returns whether log time has settled. From then on it is only corrected.
@@ -226,13 +270,26 @@ impl Timekeeper {
     ) -> Option<(i64, i64)> {
         self.wall = Offset::of(wall, now);
         let median = self.median_wall(now, members).0;
-        let reported = members.voters().iter().filter(|voter| self.wall_of(**voter).is_some()).count();
-        let others = self.wall_of(other).filter(|_| reported >= 3 && members.is_voter(other))?;
-        Some((self.wall.ahead_of(median) / 1000, others.ahead_of(median) / 1000))
+        let reported = members
+            .voters()
+            .iter()
+            .filter(|voter| self.wall_of(**voter).is_some())
+            .count();
+        let others = self
+            .wall_of(other)
+            .filter(|_| reported >= 3 && members.is_voter(other))?;
+        Some((
+            self.wall.ahead_of(median) / 1000,
+            others.ahead_of(median) / 1000,
+        ))
     }
 
     fn wall_of(&self, node: NodeId) -> Option<Offset> {
-        if node == self.node { Some(self.wall) } else { self.others.get(&node)?.wall }
+        if node == self.node {
+            Some(self.wall)
+        } else {
+            self.others.get(&node)?.wall
+        }
     }
 
     /// Returns the median of the voters' wall clocks, and whether a majority has reported a clock.
@@ -240,8 +297,15 @@ impl Timekeeper {
         let is_set = |wall: &Offset| wall.time_at(now).0 >= EARLIEST_VALID_MS;
         let offset_of = |voter| self.wall_of(voter).filter(is_set);
         // A time that a majority agrees on is correct, whichever voter is missing. As a last resort, use the local clock.
-        let is_missing = members.voters().iter().any(|voter| offset_of(*voter).is_none());
-        let agreed = if is_missing { agreed(members, offset_of) } else { None };
+        let is_missing = members
+            .voters()
+            .iter()
+            .any(|voter| offset_of(*voter).is_none());
+        let agreed = if is_missing {
+            agreed(members, offset_of)
+        } else {
+            None
+        };
         agreed
             .map(|agreed| (agreed, true))
             .or_else(|| median(members, offset_of))
@@ -250,21 +314,36 @@ impl Timekeeper {
 
     /// Returns the median log time of the voters whose log time is based on a majority, and whether those voters are a majority.
     fn majority_log_time(&self, now: Time, members: &Membership) -> (Option<Offset>, bool) {
-        let own = self.log.filter(|_| self.is_majority_based && self.is_settled(now));
-        let offset_of = |voter| if voter == self.node { own } else { self.others.get(&voter)?.log };
-        median(members, offset_of)
-            .map_or((None, false), |(majority_log_time, is_majority)| (Some(majority_log_time), is_majority))
+        let own = self
+            .log
+            .filter(|_| self.is_majority_based && self.is_settled(now));
+        let offset_of = |voter| {
+            if voter == self.node {
+                own
+            } else {
+                self.others.get(&voter)?.log
+            }
+        };
+        median(members, offset_of).map_or((None, false), |(majority_log_time, is_majority)| {
+            (Some(majority_log_time), is_majority)
+        })
     }
 }
 
 /// Returns the offset that a majority of the voters reports within [`AGREEMENT_MICROS`], if there is one.
 fn agreed(members: &Membership, offset_of: impl Fn(NodeId) -> Option<Offset>) -> Option<Offset> {
-    let mut reported: Vec<Offset> = members.voters().iter().filter_map(|voter| offset_of(*voter)).collect();
+    let mut reported: Vec<Offset> = members
+        .voters()
+        .iter()
+        .filter_map(|voter| offset_of(*voter))
+        .collect();
     reported.sort_unstable();
-    let agrees =
-        |first: Offset, reported: Offset| reported >= first && reported.ahead_of(first) <= AGREEMENT_MICROS;
+    let agrees = |first: Offset, reported: Offset| {
+        reported >= first && reported.ahead_of(first) <= AGREEMENT_MICROS
+    };
     let first = *reported.iter().find(|first| {
-        members.quorum_holds(|node| offset_of(node).is_some_and(|reported| agrees(**first, reported)))
+        members
+            .quorum_holds(|node| offset_of(node).is_some_and(|reported| agrees(**first, reported)))
     })?;
     reported.retain(|reported| agrees(first, *reported));
     reported.get((reported.len() - 1) / 2).copied()
@@ -272,13 +351,23 @@ fn agreed(members: &Membership, offset_of: impl Fn(NodeId) -> Option<Offset>) ->
 
 /// Returns the median of the voters' reports, and whether a majority has reported. If reports are missing, a lower value is chosen. So the
 /// result is never ahead of all correct clocks, as long as a majority of all clocks is correct.
-fn median(members: &Membership, offset_of: impl Fn(NodeId) -> Option<Offset>) -> Option<(Offset, bool)> {
-    let mut reported: Vec<Offset> = members.voters().iter().filter_map(|voter| offset_of(*voter)).collect();
+fn median(
+    members: &Membership,
+    offset_of: impl Fn(NodeId) -> Option<Offset>,
+) -> Option<(Offset, bool)> {
+    let mut reported: Vec<Offset> = members
+        .voters()
+        .iter()
+        .filter_map(|voter| offset_of(*voter))
+        .collect();
     reported.sort_unstable();
     let last = reported.len().checked_sub(1)?;
     let wrong_max = (members.voters().len() - 1) / 2;
     let median = *reported.get((last / 2).min(last.saturating_sub(wrong_max)))?;
-    Some((median, members.quorum_holds(|node| offset_of(node).is_some())))
+    Some((
+        median,
+        members.quorum_holds(|node| offset_of(node).is_some()),
+    ))
 }
 
 #[cfg(test)]

@@ -23,7 +23,9 @@ impl AdminDedup {
         request: ProposalId,
         members: &Membership,
     ) -> RequestState<AdminOutcome> {
-        self.0.get_or_default(request.node, request.incarnation, members).admit(number_of(request))
+        self.0
+            .get_or_default(request.node, request.incarnation, members)
+            .admit(number_of(request))
     }
 
     /// Records the outcome of a request.
@@ -33,7 +35,9 @@ impl AdminDedup {
         outcome: AdminOutcome,
         members: &Membership,
     ) {
-        let recent = self.0.get_or_default(request.node, request.incarnation, members);
+        let recent = self
+            .0
+            .get_or_default(request.node, request.incarnation, members);
         let number = number_of(request);
         // A request that has an outcome must never be accepted later, even if it was not registered.
         recent.admit(number);
@@ -55,7 +59,11 @@ mod tests {
     use super::*;
 
     fn request(sequence: u64) -> ProposalId {
-        ProposalId { node: NodeId(2), incarnation: Incarnation(1), sequence }
+        ProposalId {
+            node: NodeId(2),
+            incarnation: Incarnation(1),
+            sequence,
+        }
     }
 
     fn register(dedup: &mut AdminDedup, sequence: u64) -> RequestState<AdminOutcome> {
@@ -67,12 +75,28 @@ mod tests {
         let mut dedup = AdminDedup::default();
         assert_eq!(register(&mut dedup, 2), RequestState::New);
         assert_eq!(register(&mut dedup, 2), RequestState::InProgress);
-        assert_eq!(register(&mut dedup, 1), RequestState::New, "requests may arrive out of order");
+        assert_eq!(
+            register(&mut dedup, 1),
+            RequestState::New,
+            "requests may arrive out of order"
+        );
         dedup.record_outcome(request(2), AdminOutcome::Done, &Membership::default());
-        assert_eq!(register(&mut dedup, 2), RequestState::Ended(AdminOutcome::Done));
-        assert_eq!(register(&mut dedup, 2), RequestState::Ended(AdminOutcome::Done));
-        let of_another_incarnation = ProposalId { incarnation: Incarnation(9), ..request(2) };
-        assert_eq!(dedup.register(of_another_incarnation, &Membership::default()), RequestState::New);
+        assert_eq!(
+            register(&mut dedup, 2),
+            RequestState::Ended(AdminOutcome::Done)
+        );
+        assert_eq!(
+            register(&mut dedup, 2),
+            RequestState::Ended(AdminOutcome::Done)
+        );
+        let of_another_incarnation = ProposalId {
+            incarnation: Incarnation(9),
+            ..request(2)
+        };
+        assert_eq!(
+            dedup.register(of_another_incarnation, &Membership::default()),
+            RequestState::New
+        );
     }
 
     #[test]
@@ -81,7 +105,11 @@ mod tests {
         assert_eq!(register(&mut dedup, 1), RequestState::New);
         for sequence in 2..=CACHED_MAX as u64 + 2 {
             register(&mut dedup, sequence);
-            dedup.record_outcome(request(sequence), AdminOutcome::NotTaken, &Membership::default());
+            dedup.record_outcome(
+                request(sequence),
+                AdminOutcome::NotTaken,
+                &Membership::default(),
+            );
         }
         assert_eq!(
             register(&mut dedup, 1),
@@ -91,19 +119,28 @@ mod tests {
         for evicted_upto in [2, 3] {
             assert_eq!(register(&mut dedup, evicted_upto), RequestState::Forgotten);
         }
-        assert_eq!(register(&mut dedup, 4), RequestState::Ended(AdminOutcome::NotTaken));
+        assert_eq!(
+            register(&mut dedup, 4),
+            RequestState::Ended(AdminOutcome::NotTaken)
+        );
         // The cache is bounded even if all requests are in progress.
         let mut busy = AdminDedup::default();
         (1..=1000).for_each(|sequence| drop(register(&mut busy, sequence)));
         let newest_evicted = 1000 - CACHED_MAX as u64;
         assert_eq!(register(&mut busy, newest_evicted), RequestState::Forgotten);
-        assert_eq!(register(&mut busy, newest_evicted + 1), RequestState::InProgress);
+        assert_eq!(
+            register(&mut busy, newest_evicted + 1),
+            RequestState::InProgress
+        );
     }
 
     #[test]
     fn unregistered_request_with_outcome_is_never_accepted() {
         let mut dedup = AdminDedup::default();
         dedup.record_outcome(request(1), AdminOutcome::NotTaken, &Membership::default());
-        assert_eq!(register(&mut dedup, 1), RequestState::Ended(AdminOutcome::NotTaken));
+        assert_eq!(
+            register(&mut dedup, 1),
+            RequestState::Ended(AdminOutcome::NotTaken)
+        );
     }
 }

@@ -12,7 +12,8 @@ pub(crate) mod quorum_check;
 use std::collections::BTreeMap;
 
 use consensus_api::{
-    Capabilities, EngineStatus, Error, Generation, Index, Membership, NodeId, ProposalId, Refusal, Role, Time,
+    Capabilities, EngineStatus, Error, Generation, Index, Membership, NodeId, ProposalId, Refusal,
+    Role, Time,
 };
 
 use crate::legacy::admin_sequence::AdminSequence;
@@ -91,12 +92,18 @@ impl AdminRequests {
 
     /// Returns whether an equal request is pending.
     pub(crate) fn waits_for(&self, request: &AdminRequest) -> bool {
-        self.pending.values().any(|pending| pending.request == *request)
+        self.pending
+            .values()
+            .any(|pending| pending.request == *request)
     }
 
     fn next_sequence(&mut self, is_forced: bool) -> u64 {
         self.sequence += 1;
-        AdminSequence::Request { number: self.sequence, is_forced }.encode()
+        AdminSequence::Request {
+            number: self.sequence,
+            is_forced,
+        }
+        .encode()
     }
 
     pub(crate) fn is_admin_request(proposal: ProposalId) -> bool {
@@ -104,10 +111,16 @@ impl AdminRequests {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        let deadlines = self.pending.values().map(|pending| match pending.forwarded_to {
-            Some(_) => pending.outcome_deadline.min(pending.resend_at).min(self.leaderless_deadline),
-            None => pending.leader_deadline.min(self.backoff.ends_at()),
-        });
+        let deadlines = self
+            .pending
+            .values()
+            .map(|pending| match pending.forwarded_to {
+                Some(_) => pending
+                    .outcome_deadline
+                    .min(pending.resend_at)
+                    .min(self.leaderless_deadline),
+                None => pending.leader_deadline.min(self.backoff.ends_at()),
+            });
         deadlines.fold(self.checks.next_deadline(), Time::min)
     }
 
@@ -115,7 +128,14 @@ impl AdminRequests {
     fn retry(&mut self, sequence: u64, not_before: Time) {
         if let Some(pending) = self.pending.remove(&sequence) {
             let sequence = self.next_sequence(pending.is_forced);
-            self.pending.insert(sequence, PendingRequest { forwarded_to: None, orphaned: false, ..pending });
+            self.pending.insert(
+                sequence,
+                PendingRequest {
+                    forwarded_to: None,
+                    orphaned: false,
+                    ..pending
+                },
+            );
             self.backoff = RetryTimer::until(not_before);
         }
     }
@@ -131,18 +151,21 @@ impl AdminRequests {
         effective: &Membership,
         cx: &mut Context,
     ) {
-        let unsupported =
-            unsupported(&request, cx.capabilities).map(|what| Refusal::Unsupported(what).to_string());
+        let unsupported = unsupported(&request, cx.capabilities)
+            .map(|what| Refusal::Unsupported(what).to_string());
         let too_long = || match &request {
             AdminRequest::Replace { membership } => too_long(effective, membership, cx),
             _ => None,
         };
         let too_many = || {
-            (!self.has_capacity()).then(|| "too many admin requests wait already; ask again later".to_owned())
+            (!self.has_capacity())
+                .then(|| "too many admin requests wait already; ask again later".to_owned())
         };
         let refusal = unsupported.or_else(too_long).or_else(too_many);
         match refusal {
-            Some(reason) => cx.actions.push(Action::AnswerAdmin(ticket, Err(Error::Refused { reason }))),
+            Some(reason) => cx
+                .actions
+                .push(Action::AnswerAdmin(ticket, Err(Error::Refused { reason }))),
             None => self.queue(request, is_forced, ticket, cx),
         }
     }
@@ -153,8 +176,17 @@ impl AdminRequests {
     }
 
     /// Queues a request without checking it. The caller ensures that there is capacity.
-    pub(crate) fn queue(&mut self, request: AdminRequest, is_forced: bool, ticket: u64, cx: &Context) {
-        debug_assert!(self.has_capacity(), "more admin requests wait than a node may have");
+    pub(crate) fn queue(
+        &mut self,
+        request: AdminRequest,
+        is_forced: bool,
+        ticket: u64,
+        cx: &Context,
+    ) {
+        debug_assert!(
+            self.has_capacity(),
+            "more admin requests wait than a node may have"
+        );
         let timeout = match request {
             AdminRequest::Transfer { .. } => cx.config.request_deadline,
             _ => cx.config.change_deadline,
@@ -191,13 +223,19 @@ impl AdminRequests {
         if !self.backoff.is_over(cx.now) {
             return Vec::new();
         }
-        let unforwarded = self.pending.iter().filter(|(_, pending)| pending.forwarded_to.is_none());
+        let unforwarded = self
+            .pending
+            .iter()
+            .filter(|(_, pending)| pending.forwarded_to.is_none());
         unforwarded.map(|(sequence, _)| *sequence).collect()
     }
 
     /// Fails the requests whose deadline for a leader or for an outcome has passed.
     fn fail_timed_out(&mut self, removed: Option<Index>, cx: &mut Context) {
-        let no_leader = Error::NoLeader { waited: cx.config.request_deadline, removed };
+        let no_leader = Error::NoLeader {
+            waited: cx.config.request_deadline,
+            removed,
+        };
         let is_cut_off = cx.now >= self.leaderless_deadline;
         self.pending.retain(|_, pending| {
             let is_late = match pending.forwarded_to {
@@ -210,7 +248,10 @@ impl AdminRequests {
                     false if is_cut_off => CUT_OFF,
                     false => TIMED_OUT,
                 };
-                cx.actions.push(Action::AnswerAdmin(pending.ticket, Err(pending.error(reason, &no_leader))));
+                cx.actions.push(Action::AnswerAdmin(
+                    pending.ticket,
+                    Err(pending.error(reason, &no_leader)),
+                ));
             }
             !is_late
         });
@@ -218,7 +259,9 @@ impl AdminRequests {
 
     /// Resends the requests that the current leader has not responded to. The request or the response may have been lost.
     fn resend(&mut self, cx: &mut Context) {
-        let EngineStatus { generation, leader, .. } = cx.engine_status;
+        let EngineStatus {
+            generation, leader, ..
+        } = cx.engine_status;
         let leader = leader.filter(|leader| *leader != cx.identity.node);
         for (sequence, pending) in &mut self.pending {
             if pending.forwarded_to.is_some() && cx.now >= pending.resend_at {
@@ -238,14 +281,19 @@ impl AdminRequests {
         // A candidate may know the last leader, but has no contact with it.
         let has_leader = engine_status.leader.is_some() && engine_status.role != Role::Candidate;
         let give_up_at = cx.now + cx.config.request_deadline;
-        self.leaderless_deadline =
-            if has_leader { Time::MAX } else { self.leaderless_deadline.min(give_up_at) };
+        self.leaderless_deadline = if has_leader {
+            Time::MAX
+        } else {
+            self.leaderless_deadline.min(give_up_at)
+        };
         if engine_status.leader.is_none() {
             return;
         }
         let is_joint = effective.is_joint();
         for pending in self.pending.values_mut() {
-            if pending.forwarded_to.is_some_and(|forwarded_to| forwarded_to < engine_status.generation)
+            if pending
+                .forwarded_to
+                .is_some_and(|forwarded_to| forwarded_to < engine_status.generation)
                 && (is_joint || !pending.orphaned)
             {
                 pending.outcome_deadline = give_up_at.min(pending.outcome_deadline_max);
@@ -255,7 +303,11 @@ impl AdminRequests {
     }
 
     /// Forwards a request to the leader. If this node is the leader, returns the request instead.
-    pub(crate) fn forward_to_leader(&mut self, sequence: u64, cx: &mut Context) -> Option<AdminRequest> {
+    pub(crate) fn forward_to_leader(
+        &mut self,
+        sequence: u64,
+        cx: &mut Context,
+    ) -> Option<AdminRequest> {
         let (leader, pending) = (cx.engine_status.leader?, self.pending.get_mut(&sequence)?);
         pending.forwarded_to = Some(cx.engine_status.generation);
         pending.resend_at = cx.now + cx.config.election_timeout_max;
@@ -270,19 +322,27 @@ impl AdminRequests {
     fn complete(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
         let result = match outcome {
             AdminOutcome::Done => Ok(()),
-            AdminOutcome::NotTaken => return self.retry(sequence, cx.now + cx.config.heartbeat / 4),
+            AdminOutcome::NotTaken => {
+                return self.retry(sequence, cx.now + cx.config.heartbeat / 4);
+            }
             AdminOutcome::Refused(reason) => Err(Error::Refused { reason }),
-            AdminOutcome::Unknown => Err(Error::OutcomeUnknown { reason: LEADER_LOST }),
+            AdminOutcome::Unknown => Err(Error::OutcomeUnknown {
+                reason: LEADER_LOST,
+            }),
         };
         let pending = self.pending.remove(&sequence);
-        cx.actions.extend(pending.map(|pending| Action::AnswerAdmin(pending.ticket, result)));
+        cx.actions
+            .extend(pending.map(|pending| Action::AnswerAdmin(pending.ticket, result)));
     }
 
     /// Fails all admin requests, because the node is stopping.
     pub(crate) fn fail(&mut self, error: &Error, cx: &mut Context) {
         self.checks.take_all();
         for pending in std::mem::take(&mut self.pending).into_values() {
-            cx.actions.push(Action::AnswerAdmin(pending.ticket, Err(pending.error(NODE_STOPPED, error))));
+            cx.actions.push(Action::AnswerAdmin(
+                pending.ticket,
+                Err(pending.error(NODE_STOPPED, error)),
+            ));
         }
     }
 }
@@ -290,19 +350,36 @@ impl AdminRequests {
 impl PendingRequest {
     /// Returns the error for a request without an outcome: `OutcomeUnknown` with `reason` if it was forwarded, and `otherwise` if not.
     fn error(&self, reason: &'static str, otherwise: &Error) -> Error {
-        if self.forwarded_to.is_some() { Error::OutcomeUnknown { reason } } else { otherwise.clone() }
+        if self.forwarded_to.is_some() {
+            Error::OutcomeUnknown { reason }
+        } else {
+            otherwise.clone()
+        }
     }
 
     fn send(&self, leader: NodeId, sequence: u64, cx: &mut Context) {
         let (generation, incarnation) = (cx.engine_status.generation, cx.identity.incarnation);
         let request = self.request.clone();
-        cx.send(leader, PeerMessage::AdminRequest { generation, incarnation, sequence, request });
+        cx.send(
+            leader,
+            PeerMessage::AdminRequest {
+                generation,
+                incarnation,
+                sequence,
+                request,
+            },
+        );
     }
 }
 
 impl<O> Members<O> {
     /// Routes the outcome of a request of this incarnation to the leadership transfer, the address records or the pending request.
-    pub(crate) fn admin_request_ended(&mut self, sequence: u64, outcome: AdminOutcome, cx: &mut Context) {
+    pub(crate) fn admin_request_ended(
+        &mut self,
+        sequence: u64,
+        outcome: AdminOutcome,
+        cx: &mut Context,
+    ) {
         match AdminSequence::decode(sequence) {
             Some(AdminSequence::OwnTransfer) => self.admin.is_transferring = false,
             Some(AdminSequence::AddressUpdate) => self.peers.records.handle_outcome(&outcome, cx),
@@ -321,7 +398,8 @@ fn unsupported(request: &AdminRequest, capabilities: Capabilities) -> Option<&'s
     }
 }
 
-const LEADER_LOST: &str = "the leader that began the change lost leadership; check the current members";
+const LEADER_LOST: &str =
+    "the leader that began the change lost leadership; check the current members";
 const CUT_OFF: &str = "this node has no leader to ask for the outcome; check the current members";
 
 #[cfg(test)]
@@ -350,7 +428,12 @@ mod tests {
     fn request_not_taken_is_retried_under_new_id() {
         let (mut requests, sequence, mut cx) = forwarded();
         requests.complete(sequence, AdminOutcome::NotTaken, &mut cx);
-        assert!(requests.advance(&Membership::default(), None, &mut cx).is_empty(), "after a backoff");
+        assert!(
+            requests
+                .advance(&Membership::default(), None, &mut cx)
+                .is_empty(),
+            "after a backoff"
+        );
         cx.now = cx.now + cx.config.heartbeat;
         let [again] = requests.advance(&Membership::default(), None, &mut cx)[..] else {
             panic!("expected 1 request")
@@ -365,7 +448,10 @@ mod tests {
         let (mut requests, _, mut cx) = forwarded();
         cx.engine_status.leader = None;
         requests.advance(&Membership::default(), None, &mut cx);
-        assert_eq!(requests.next_deadline(), cx.now + cx.config.election_timeout_max);
+        assert_eq!(
+            requests.next_deadline(),
+            cx.now + cx.config.election_timeout_max
+        );
         cx.now = cx.now + cx.config.request_deadline;
         requests.advance(&Membership::default(), None, &mut cx);
         let unknown = Err(Error::OutcomeUnknown { reason: CUT_OFF });

@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Generation, Identity, Index, Lineage, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark, StoreId,
-    Time,
+    Generation, Identity, Index, Lineage, LogSummary, Membership, NodeId, Op, Setup, SnapshotMark,
+    StoreId, Time,
 };
 
 use self::decision::BootstrapDecision;
@@ -90,12 +90,20 @@ impl<O: Clone> Bootstrap<O> {
             && summary.runs().is_empty()
             && snapshot.is_none_or(|snapshot| snapshot.index == first_mark.index);
         let initial = &first_mark.membership;
-        let knows_all = initial.voters().iter().all(|member| initial.store(*member).is_some());
+        let knows_all = initial
+            .voters()
+            .iter()
+            .all(|member| initial.store(*member).is_some());
         if !is_new || knows_all || !initial.is_voter(identity.node) {
             return None;
         }
-        let (mut summary, state) =
-            (summary.clone(), InitialState { index: first_mark.index, ..InitialState::BLANK });
+        let (mut summary, state) = (
+            summary.clone(),
+            InitialState {
+                index: first_mark.index,
+                ..InitialState::BLANK
+            },
+        );
         summary.snapshot = Some(first_mark);
         let warn_at = setup.now + setup.timing.election_timeout_max;
         let (setup, query_interval) = (setup.clone(), setup.timing.heartbeat);
@@ -129,29 +137,61 @@ impl<O: Clone> Bootstrap<O> {
         index: Index,
         now: Time,
     ) -> (Setup<O>, LogSummary, Vec<Op>) {
-        let Self { setup, mut summary, .. } = self;
-        let generation = summary.snapshot.as_ref().map_or(Generation::ZERO, |mark| mark.generation);
-        let mut writes =
-            vec![Op::SnapshotMark(SnapshotMark { index, generation, membership: members.clone() })];
-        writes.extend((index > Index::ZERO).then_some(Op::Compact { upto: index, generation }));
+        let Self {
+            setup, mut summary, ..
+        } = self;
+        let generation = summary
+            .snapshot
+            .as_ref()
+            .map_or(Generation::ZERO, |mark| mark.generation);
+        let mut writes = vec![Op::SnapshotMark(SnapshotMark {
+            index,
+            generation,
+            membership: members.clone(),
+        })];
+        writes.extend((index > Index::ZERO).then_some(Op::Compact {
+            upto: index,
+            generation,
+        }));
         writes.iter().for_each(|op| summary.replay(op));
-        (Setup { founders: members.clone(), now, ..setup }, summary, writes)
+        (
+            Setup {
+                founders: members.clone(),
+                now,
+                ..setup
+            },
+            summary,
+            writes,
+        )
     }
 
     fn initial(&self) -> Membership {
-        self.summary.snapshot.as_ref().map(|mark| mark.membership.clone()).unwrap_or_default()
+        self.summary
+            .snapshot
+            .as_ref()
+            .map(|mark| mark.membership.clone())
+            .unwrap_or_default()
     }
 
     /// Returns the other initial members that have not responded.
     pub(crate) fn missing(&self) -> Vec<NodeId> {
         let me = self.setup.node;
         let is_missing = |member: &NodeId| *member != me && !self.responded.contains_key(member);
-        self.initial().voters().iter().copied().filter(is_missing).collect()
+        self.initial()
+            .voters()
+            .iter()
+            .copied()
+            .filter(is_missing)
+            .collect()
     }
 
     /// Returns the members that have not responded or, once all have responded, the members that are not ready.
     fn waits_for(&self) -> Vec<NodeId> {
-        if self.is_ready { self.unready().collect() } else { self.missing() }
+        if self.is_ready {
+            self.unready().collect()
+        } else {
+            self.missing()
+        }
     }
 
     /// Returns the warning that explains why this node cannot vote yet, with the remedy. `mismatched` have a different initial state.
@@ -195,7 +235,11 @@ impl<O: Clone> Bootstrap<O> {
     }
 
     pub(crate) fn deadline(&self) -> Time {
-        if self.saving.is_some() { Time::MAX } else { self.query_at.min(self.warn_at) }
+        if self.saving.is_some() {
+            Time::MAX
+        } else {
+            self.query_at.min(self.warn_at)
+        }
     }
 
     /// Records a response to this store. Only initial members count, not members that were added later.
@@ -208,7 +252,13 @@ impl<O: Clone> Bootstrap<O> {
                 .get(&member)
                 .filter(|response| response.store == store)
                 .and_then(|response| response.hello);
-            self.responded.insert(member, Response { store, hello: hello.or(earlier) });
+            self.responded.insert(
+                member,
+                Response {
+                    store,
+                    hello: hello.or(earlier),
+                },
+            );
         }
     }
 
@@ -226,14 +276,19 @@ impl<O: Clone> Bootstrap<O> {
             .chain([(self.setup.node, own_store)]);
         known
             .into_iter()
-            .try_fold(self.initial(), |initial, (node, store)| initial.with_store(node, store).ok())
+            .try_fold(self.initial(), |initial, (node, store)| {
+                initial.with_store(node, store).ok()
+            })
     }
 }
 
 impl<O: Clone> Members<O> {
     /// Continues the bootstrap, if one is in progress. Returns the decision once it is made.
     pub(crate) fn continue_bootstrap(&mut self, cx: &mut Context) -> Option<BootstrapDecision> {
-        let bootstrap = self.bootstrap.as_mut().filter(|bootstrap| bootstrap.saving.is_none())?;
+        let bootstrap = self
+            .bootstrap
+            .as_mut()
+            .filter(|bootstrap| bootstrap.saving.is_none())?;
         let mismatched = bootstrap.with_other_state(self.before_log.checksum());
         // A *substitute* store replaces a damaged store, and a host does not know which groups its damaged log contained.
         // A substitute store does not respond, so all responders are new stores.
@@ -242,18 +297,25 @@ impl<O: Clone> Members<O> {
             self.stores.clear_substitute();
         }
         let is_substitute = self.stores.is_substitute();
-        let initial =
-            bootstrap.complete(cx.identity.store).filter(|_| mismatched.is_empty() && !is_substitute);
+        let initial = bootstrap
+            .complete(cx.identity.store)
+            .filter(|_| mismatched.is_empty() && !is_substitute);
         let was_ready = bootstrap.is_ready;
         bootstrap.is_ready = initial.is_some() && bootstrap.all_know_cluster_ids();
         let decision = initial.and_then(|members| bootstrap.decision(&cx.identity, members));
         if bootstrap.is_ready && !was_ready {
-            let responded: Vec<_> =
-                bootstrap.responded.iter().map(|(member, response)| (*member, response.store)).collect();
+            let responded: Vec<_> = bootstrap
+                .responded
+                .iter()
+                .map(|(member, response)| (*member, response.store))
+                .collect();
             for (member, asked) in responded {
                 self.send_hello(
                     member,
-                    &PeerMessage::StoreVerdict { asked, verdict: StoreVerdict::Bootstrapping },
+                    &PeerMessage::StoreVerdict {
+                        asked,
+                        verdict: StoreVerdict::Bootstrapping,
+                    },
                     cx,
                 );
             }
@@ -266,7 +328,8 @@ impl<O: Clone> Members<O> {
 
     /// Queries the other initial members again, and warns the operator about the wait. `mismatched` have a different initial state.
     fn retry_bootstrap(&mut self, mismatched: &[NodeId], cx: &mut Context) {
-        let (Some(bootstrap), is_substitute) = (&mut self.bootstrap, self.stores.is_substitute()) else {
+        let (Some(bootstrap), is_substitute) = (&mut self.bootstrap, self.stores.is_substitute())
+        else {
             return;
         };
         let mut asked = Vec::new();
@@ -281,10 +344,16 @@ impl<O: Clone> Members<O> {
             let warning = bootstrap.warning_text(mismatched);
             if bootstrap.last_warning != warning && self.stores.own_refusal().is_none() {
                 bootstrap.last_warning.clone_from(&warning);
-                cx.warn(if is_substitute { damaged_log_warning(&bootstrap.missing()) } else { warning });
+                cx.warn(if is_substitute {
+                    damaged_log_warning(&bootstrap.missing())
+                } else {
+                    warning
+                });
             }
         }
-        asked.into_iter().for_each(|member| self.query_store(member, cx));
+        asked
+            .into_iter()
+            .for_each(|member| self.query_store(member, cx));
     }
 
     /// Asks `member` which store it has recorded for this node.
@@ -309,7 +378,11 @@ impl<O: Clone> Members<O> {
             // A cluster existed, so a node that tries to bootstrap has lost its data.
             Some(_) if self.stores.is_substitute() => return,
             Some(bootstrap) if bootstrap.initial().is_voter(from) => {
-                if bootstrap.responded.get(&from).is_some_and(|response| response.store != store) {
+                if bootstrap
+                    .responded
+                    .get(&from)
+                    .is_some_and(|response| response.store != store)
+                {
                     bootstrap.responded.remove(&from); // the member has another store now, and has to respond again
                     bootstrap.checksums.remove(&from);
                 }
@@ -329,7 +402,9 @@ impl<O: Clone> Members<O> {
                 None if effective.is_voter(from) => StoreVerdict::KnownBy(StoreId::default()),
                 None if effective.contains(from) => StoreVerdict::Awaited,
                 // The removal may never be committed, and this node must not guess the member's store.
-                None if self.removal.knows(from) => return self.send_hello(from, &PeerMessage::Hello, cx),
+                None if self.removal.knows(from) => {
+                    return self.send_hello(from, &PeerMessage::Hello, cx);
+                }
                 None => StoreVerdict::Unknown { as_of },
             },
         };
@@ -339,7 +414,14 @@ impl<O: Clone> Members<O> {
         if queries_back {
             self.send_hello(from, &PeerMessage::StoreQuery, cx);
         }
-        self.send_hello(from, &PeerMessage::StoreVerdict { asked: store, verdict }, cx);
+        self.send_hello(
+            from,
+            &PeerMessage::StoreVerdict {
+                asked: store,
+                verdict,
+            },
+            cx,
+        );
     }
 
     /// Handles a verdict on this node's store during the bootstrap. Returns `true` if the node should stop bootstrapping and wait to be
@@ -353,14 +435,21 @@ impl<O: Clone> Members<O> {
         effective: &Membership,
         cx: &mut Context,
     ) -> bool {
-        let Some(bootstrap) = self.bootstrap.as_mut().filter(|bootstrap| bootstrap.saving.is_none()) else {
+        let Some(bootstrap) = self
+            .bootstrap
+            .as_mut()
+            .filter(|bootstrap| bootstrap.saving.is_none())
+        else {
             return false;
         };
         let (own_store, is_known) = (cx.identity.store, verdict.accepts(cx.identity.store));
         // A restored log may continue only the cluster that began with the same state.
         let is_foreign = |origin: &Origin| {
             let is_restored = bootstrap.summary.snapshot_index() > Index::ZERO;
-            is_restored && origin.initial.is_none_or(|initial| !initial.matches(&bootstrap.state))
+            is_restored
+                && origin
+                    .initial
+                    .is_none_or(|initial| !initial.matches(&bootstrap.state))
         };
         let foreign = hello.and_then(|hello| hello.origin).filter(is_foreign);
         match verdict {
@@ -368,12 +457,16 @@ impl<O: Clone> Members<O> {
             StoreVerdict::Awaited if foreign.is_some() => {
                 cx.warn(other_cluster(from, None, foreign.map(|origin| origin.id)));
             }
-            StoreVerdict::KnownBy(known) if known == own_store && self.stores.is_substitute() => return true,
+            StoreVerdict::KnownBy(known) if known == own_store && self.stores.is_substitute() => {
+                return true;
+            }
             StoreVerdict::KnownBy(_) if is_known => {
                 bootstrap.bootstrapped_by = Some(from);
                 bootstrap.record_response(from, store, hello);
             }
-            StoreVerdict::KnownBy(known) => self.own_store_refused(from, store, known, effective, cx),
+            StoreVerdict::KnownBy(known) => {
+                self.own_store_refused(from, store, known, effective, cx)
+            }
             StoreVerdict::Awaited => return true,
             // The sender is also bootstrapping, or knows of no committed entry in its cluster.
             StoreVerdict::Unknown { as_of: Index::ZERO } => bootstrap.differs = Some(from),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use consensus_api::mutation::mutated;
 use consensus_api::{
-    Engine, Error, Event, Generation, Index, Membership, NodeId, PayloadSchema, PeerConnection, ProposalId,
-    Time,
+    Engine, Error, Event, Generation, Index, Membership, NodeId, PayloadSchema, PeerConnection,
+    ProposalId, Time,
 };
 
 use crate::cluster_version::ClusterVersion;
@@ -48,7 +48,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Reports the transport's current connections after a change.
     pub fn connections_changed(&mut self, now: Time, connections: &[PeerConnection]) {
-        self.members.peers.discovery.connections_changed(now, connections);
+        self.members
+            .peers
+            .discovery
+            .connections_changed(now, connections);
     }
 
     /// Checks whether this node was removed. If so, fails the requests that wait for a leader.
@@ -59,7 +62,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let effective = self.engine.membership();
         if let Some(removed) = self.members.removal.check(effective, &mut self.cx) {
-            self.requests.fail_queued(&Error::NoLeader { waited: Duration::ZERO, removed: Some(removed) });
+            self.requests.fail_queued(&Error::NoLeader {
+                waited: Duration::ZERO,
+                removed: Some(removed),
+            });
         }
         self.members.request_promotion(effective, &self.cx);
     }
@@ -74,7 +80,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         if let Some(version) = versions.exchange(effective, is_bootstrapping, &mut self.cx) {
             let body = version.agreement(Origin::proposed_id(&self.cx.identity));
-            self.requests.proposals.push_internal(self.cx.now, InternalProposal::Agreement, body);
+            self.requests
+                .proposals
+                .push_internal(self.cx.now, InternalProposal::Agreement, body);
         }
     }
 
@@ -88,7 +96,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let peers = &mut members.peers;
         peers.discovery.discover(effective, &members.versions, cx);
         peers.unknown.review(effective, cx);
-        let have_connections_changed = std::mem::take(&mut peers.discovery.have_connections_changed);
+        let have_connections_changed =
+            std::mem::take(&mut peers.discovery.have_connections_changed);
         peers.records.set_leadership(
             cx.now,
             cx.leads().then_some(cx.engine_status.generation),
@@ -100,7 +109,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         if let Some(membership) = members.addresses_to_record(effective, cx) {
             let proposal = cx.proposal(AdminSequence::AddressUpdate.encode());
-            self.step(Event::ChangeMembership { proposal, membership });
+            self.step(Event::ChangeMembership {
+                proposal,
+                membership,
+            });
         }
     }
 
@@ -108,7 +120,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     pub(crate) fn review_members(&mut self) {
         let effective = self.engine.membership();
-        self.members.peers.update(self.cx.now, effective, self.log.commit, &mut self.cx.actions);
+        self.members.peers.update(
+            self.cx.now,
+            effective,
+            self.log.commit,
+            &mut self.cx.actions,
+        );
         self.members.review(effective, &self.cx);
     }
 
@@ -116,13 +133,25 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn administer(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
         let (request, is_forced) = request.split_forced();
-        self.members.admin.submit(request, is_forced, ticket, self.engine.membership(), &mut self.cx);
+        self.members.admin.submit(
+            request,
+            is_forced,
+            ticket,
+            self.engine.membership(),
+            &mut self.cx,
+        );
     }
 
     /// Submits an admin request like [`administer`](Self::administer), but skips the check that a quorum of the new voters is reachable.
     pub fn force(&mut self, now: Time, request: AdminRequest, ticket: u64) {
         self.cx.now = now;
-        self.members.admin.submit(request, true, ticket, self.engine.membership(), &mut self.cx);
+        self.members.admin.submit(
+            request,
+            true,
+            ticket,
+            self.engine.membership(),
+            &mut self.cx,
+        );
     }
 
     /// Continues the quorum checks, forwards admin requests to the leader, and fails the requests that have timed out.
@@ -132,7 +161,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             self.continue_admin_request(check);
         }
         let removed = self.removal().map(|removal| removal.at);
-        for sequence in self.members.admin.advance(self.engine.membership(), removed, &mut self.cx) {
+        for sequence in self
+            .members
+            .admin
+            .advance(self.engine.membership(), removed, &mut self.cx)
+        {
             if let Some(request) = self.members.admin.forward_to_leader(sequence, &mut self.cx) {
                 self.begin_admin_request(self.cx.proposal(sequence), &request);
             }
@@ -147,19 +180,26 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         request: &AdminRequest,
     ) {
         let effective = self.engine.membership();
-        if !AdminRequests::is_admin_request(id) || !self.members.is_new_request(id, effective, &mut self.cx) {
+        if !AdminRequests::is_admin_request(id)
+            || !self.members.is_new_request(id, effective, &mut self.cx)
+        {
             return;
         }
         if self.cx.leads_in(generation) {
             self.begin_admin_request(id, request);
         } else if self.cx.has_led(generation) {
             // As for a forwarded proposal, report `NotTaken` only if this incarnation is certain that the request was never accepted.
-            self.members.end_request(id, AdminOutcome::NotTaken, effective, &mut self.cx);
+            self.members
+                .end_request(id, AdminOutcome::NotTaken, effective, &mut self.cx);
         }
     }
 
     fn begin_admin_request(&mut self, id: ProposalId, request: &AdminRequest) {
-        let check = self.members.admin.checks.begin(id, request.clone(), &self.cx);
+        let check = self
+            .members
+            .admin
+            .checks
+            .begin(id, request.clone(), &self.cx);
         self.continue_admin_request(check);
     }
 
@@ -167,9 +207,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// change during the wait.
     fn continue_admin_request(&mut self, check: QuorumCheck) {
         let (id, effective) = (check.id, self.engine.membership());
-        let is_forced = AdminSequence::decode(id.sequence).is_some_and(AdminSequence::skips_quorum_check);
+        let is_forced =
+            AdminSequence::decode(id.sequence).is_some_and(AdminSequence::skips_quorum_check);
         let outcome = match check.request.apply(effective) {
-            _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => AdminOutcome::NotTaken,
+            _ if E::CAPABILITIES.leader && !self.cx.leads_in(check.generation) => {
+                AdminOutcome::NotTaken
+            }
             Ok(Some(next)) => {
                 let next = self.members.peers.with_moves(next, effective, &self.cx);
                 let verdict = match too_long(effective, &next, &self.cx) {
@@ -180,10 +223,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 match verdict {
                     Verdict::Confirmed => {
                         self.await_applied_reports(&next);
-                        return self.step(Event::ChangeMembership { proposal: id, membership: next });
+                        return self.step(Event::ChangeMembership {
+                            proposal: id,
+                            membership: next,
+                        });
                     }
                     Verdict::Pending => {
-                        if self.members.admin.checks.keep(check, effective, &next, &mut self.cx) {
+                        if self
+                            .members
+                            .admin
+                            .checks
+                            .keep(check, effective, &next, &mut self.cx)
+                        {
                             return;
                         }
                         AdminOutcome::NotTaken
@@ -192,7 +243,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                 }
             }
             Ok(None) => {
-                let to = if let AdminRequest::Transfer { to } = check.request { to } else { None };
+                let to = if let AdminRequest::Transfer { to } = check.request {
+                    to
+                } else {
+                    None
+                };
                 if let Some(placement) = &mut self.placement
                     && !self.members.admin.is_transferring
                     && to.is_none_or(|to| to != self.cx.identity.node && effective.is_voter(to))
@@ -203,7 +258,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             }
             Err(reason) => AdminOutcome::Refused(reason),
         };
-        self.members.end_request(id, outcome, effective, &mut self.cx);
+        self.members
+            .end_request(id, outcome, effective, &mut self.cx);
     }
 
     /// Makes the engine wait for the state machines of the new voters in `next`. Only the members of a cluster with an ID send reports.
@@ -233,8 +289,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         self.report_applied_at = self.cx.now + self.cx.config.heartbeat / 2;
-        if !self.engine.membership().is_voter(self.cx.identity.node) && self.cx.origin.get().is_some() {
-            self.cx.send(peer, PeerMessage::Applied(self.apply.queue.applied()));
+        if !self.engine.membership().is_voter(self.cx.identity.node)
+            && self.cx.origin.get().is_some()
+        {
+            self.cx
+                .send(peer, PeerMessage::Applied(self.apply.queue.applied()));
         }
     }
 
@@ -244,7 +303,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.cx.now = now;
         let mut can = E::CAPABILITIES.leadership_transfer;
         can &= !mutated("node/leaves-without-handing-over");
-        self.placement.iter_mut().for_each(|placement| placement.stop());
+        self.placement
+            .iter_mut()
+            .for_each(|placement| placement.stop());
         // The engine would refuse a second transfer, and that refusal would end the wait for the first.
         if can && self.cx.leads() && !self.members.admin.is_transferring {
             self.members.admin.is_transferring = true;

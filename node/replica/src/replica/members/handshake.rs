@@ -30,13 +30,23 @@ pub(crate) type Handshakes = BTreeMap<NodeId, (StoreId, Relation)>;
 impl<O: Clone> Members<O> {
     /// Returns this node's hello.
     fn hello(&self, cx: &Context) -> Hello {
-        let has_members =
-            self.bootstrap.is_none() && self.removal.committed_membership().1.members().next().is_some();
+        let has_members = self.bootstrap.is_none()
+            && self
+                .removal
+                .committed_membership()
+                .1
+                .members()
+                .next()
+                .is_some();
         Hello {
             origin: cx.origin.get().copied(),
             initial: self.bootstrap.as_ref().map(|bootstrap| bootstrap.state),
-            is_empty: !has_members && cx.engine_status.last.max(cx.engine_status.commit) == Index::ZERO,
-            is_ready: self.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.is_ready),
+            is_empty: !has_members
+                && cx.engine_status.last.max(cx.engine_status.commit) == Index::ZERO,
+            is_ready: self
+                .bootstrap
+                .as_ref()
+                .is_some_and(|bootstrap| bootstrap.is_ready),
         }
     }
 
@@ -56,8 +66,9 @@ impl<O: Clone> Members<O> {
     ) -> bool {
         let is_recorded = |members: &Membership| members.store(peer) == Some(store);
         // A new member that runs a version without cluster IDs does not respond to a handshake.
-        let is_unchecked =
-            cx.origin.get().is_none() && effective.contains(peer) && effective.store(peer).is_none();
+        let is_unchecked = cx.origin.get().is_none()
+            && effective.contains(peer)
+            && effective.store(peer).is_none();
         is_recorded(effective)
             || is_recorded(self.removal.committed_membership().1)
             || is_unchecked
@@ -67,9 +78,13 @@ impl<O: Clone> Members<O> {
     /// Records the membership that entry `at` commits. Removed stores stay known, because their last messages need a response.
     pub(crate) fn record_membership(&mut self, now: Time, at: Index, members: Membership) {
         let before = self.removal.committed_membership().1;
-        for member in before.members().filter(|member| !members.voters().contains(member)) {
+        for member in before
+            .members()
+            .filter(|member| !members.voters().contains(member))
+        {
             if let Some(store) = before.store(member) {
-                self.handshakes.insert(member, (store, Relation::SameCluster));
+                self.handshakes
+                    .insert(member, (store, Relation::SameCluster));
             }
         }
         self.removal.record_membership(now, at, members);
@@ -77,7 +92,10 @@ impl<O: Clone> Members<O> {
 
     /// Returns the text of the problem, if the store that `status` lists as refused for `peer` belongs to another cluster.
     pub(crate) fn foreign_cluster_warning(&self, peer: NodeId, status: &Status) -> Option<String> {
-        let refusal = status.refused_stores.iter().find(|refusal| refusal.node == peer)?;
+        let refusal = status
+            .refused_stores
+            .iter()
+            .find(|refusal| refusal.node == peer)?;
         (self.handshakes.get(&peer) == Some(&(refusal.found, Relation::OtherCluster))).then(|| {
             format!(
                 "Node {peer} belongs to another cluster of this name, so it is refused. Start it with its own data directory, or \
@@ -87,11 +105,19 @@ impl<O: Clone> Members<O> {
     }
 
     /// Returns whether `member` must not get entries yet, because no store of it is recorded or has completed the handshake.
-    pub(crate) fn lacks_handshake(&self, member: NodeId, effective: &Membership, cx: &Context) -> bool {
+    pub(crate) fn lacks_handshake(
+        &self,
+        member: NodeId,
+        effective: &Membership,
+        cx: &Context,
+    ) -> bool {
         effective.store(member).is_none()
             && effective.contains(member)
             && cx.origin.get().is_some()
-            && self.handshakes.get(&member).is_none_or(|(_, relation)| *relation != Relation::SameCluster)
+            && self
+                .handshakes
+                .get(&member)
+                .is_none_or(|(_, relation)| *relation != Relation::SameCluster)
     }
 
     /// Evaluates a peer's hello and its optional verdict on this node's store. An empty node that the peer's cluster has added adopts that
@@ -109,9 +135,17 @@ impl<O: Clone> Members<O> {
             return Relation::SameCluster;
         }
         let own = self.hello(cx);
-        let mut relation = relation(&own, hello.as_ref(), PeerRecord::of(verdict, cx.identity.store));
+        let mut relation = relation(
+            &own,
+            hello.as_ref(),
+            PeerRecord::of(verdict, cx.identity.store),
+        );
         if mutated("node/any-cluster-id") {
-            relation = if relation == Relation::Undecided { relation } else { Relation::SameCluster };
+            relation = if relation == Relation::Undecided {
+                relation
+            } else {
+                Relation::SameCluster
+            };
         }
         let other = hello.and_then(|hello| hello.origin);
         let is_new = relation != Relation::Undecided
@@ -122,7 +156,11 @@ impl<O: Clone> Members<O> {
             }
             (Relation::OtherCluster, _) if is_new => {
                 self.stores.refuse_quietly(peer, store, effective);
-                cx.warn(other_cluster(peer, own.origin.map(|own| own.id), other.map(|other| other.id)));
+                cx.warn(other_cluster(
+                    peer,
+                    own.origin.map(|own| own.id),
+                    other.map(|other| other.id),
+                ));
             }
             _ => {}
         }
@@ -169,7 +207,9 @@ fn relation(own: &Hello, other: Option<&Hello>, known: PeerRecord) -> Relation {
         (None, _) if own.is_empty => Undecided,
         // Neither cluster has an ID, so they are indistinguishable.
         (None, None) => SameCluster,
-        (Some(_), None) if other.is_some_and(|other| other.is_empty || other.initial.is_some()) => Undecided,
+        (Some(_), None) if other.is_some_and(|other| other.is_empty || other.initial.is_some()) => {
+            Undecided
+        }
         _ if known == NoVerdict => Undecided,
         // One node has data without a cluster ID, and the nodes were never members of one cluster.
         _ => OtherCluster,
@@ -177,9 +217,16 @@ fn relation(own: &Hello, other: Option<&Hello>, known: PeerRecord) -> Relation {
 }
 
 /// Returns the warning about a peer of another cluster.
-pub(super) fn other_cluster(peer: NodeId, own: Option<ClusterId>, other: Option<ClusterId>) -> String {
+pub(super) fn other_cluster(
+    peer: NodeId,
+    own: Option<ClusterId>,
+    other: Option<ClusterId>,
+) -> String {
     let describe = |id: Option<ClusterId>| {
-        id.map_or_else(|| "data without a cluster ID".to_owned(), |id| format!("cluster ID {id}"))
+        id.map_or_else(
+            || "data without a cluster ID".to_owned(),
+            |id| format!("cluster ID {id}"),
+        )
     };
     format!(
         "node {peer} belongs to another cluster of this name and is refused: it has {}, and this node has {}; the node whose data \
@@ -198,23 +245,57 @@ mod tests {
 
     #[test]
     fn relation_for_each_pair_of_nodes_is_as_documented() {
-        let unnamed = Hello { origin: None, initial: None, is_empty: false, is_ready: false };
-        let of = |id| Hello { origin: Some(Origin { id: ClusterId([id; 16]), initial: None }), ..unnamed };
-        let empty = Hello { is_empty: true, ..unnamed };
+        let unnamed = Hello {
+            origin: None,
+            initial: None,
+            is_empty: false,
+            is_ready: false,
+        };
+        let of = |id| Hello {
+            origin: Some(Origin {
+                id: ClusterId([id; 16]),
+                initial: None,
+            }),
+            ..unnamed
+        };
+        let empty = Hello {
+            is_empty: true,
+            ..unnamed
+        };
         // The columns are the peer's verdicts: none, recorded, listed, unknown.
         for (own, other, expected) in [
             (of(1), Some(of(1)), [SameCluster; 4]),
             (of(1), Some(of(2)), [OtherCluster; 4]),
             (of(1), None, [Undecided; 4]),
-            (of(1), Some(empty), [Undecided, SameCluster, Undecided, Undecided]),
-            (of(1), Some(unnamed), [Undecided, SameCluster, OtherCluster, OtherCluster]),
-            (unnamed, Some(of(1)), [Undecided, SameCluster, OtherCluster, OtherCluster]),
+            (
+                of(1),
+                Some(empty),
+                [Undecided, SameCluster, Undecided, Undecided],
+            ),
+            (
+                of(1),
+                Some(unnamed),
+                [Undecided, SameCluster, OtherCluster, OtherCluster],
+            ),
+            (
+                unnamed,
+                Some(of(1)),
+                [Undecided, SameCluster, OtherCluster, OtherCluster],
+            ),
             (unnamed, None, [SameCluster; 4]),
-            (empty, Some(of(1)), [Undecided, SameCluster, SameCluster, Undecided]),
-            (empty, None, [Undecided, SameCluster, SameCluster, Undecided]),
+            (
+                empty,
+                Some(of(1)),
+                [Undecided, SameCluster, SameCluster, Undecided],
+            ),
+            (
+                empty,
+                None,
+                [Undecided, SameCluster, SameCluster, Undecided],
+            ),
         ] {
-            let found =
-                [NoVerdict, Recorded, Listed, Unknown].map(|known| relation(&own, other.as_ref(), known));
+            let found = [NoVerdict, Recorded, Listed, Unknown]
+                .map(|known| relation(&own, other.as_ref(), known));
             assert_eq!(found, expected, "{own:?} and {other:?}");
         }
     }

@@ -20,7 +20,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     /// Records the digest of the initial state that the state machine still holds.
-    pub(crate) fn set_initial_state(&mut self, state: &InitialState, checksum: Option<StateChecksum>) {
+    pub(crate) fn set_initial_state(
+        &mut self,
+        state: &InitialState,
+        checksum: Option<StateChecksum>,
+    ) {
         self.members.before_log.set_initial(state, checksum);
     }
 
@@ -55,9 +59,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Withholds entry 1 from new members if the cluster was bootstrapped without an origin, and so may have an initial state. A snapshot
     /// is possible once the entries up to `applied` are dispatched.
     pub(crate) fn guard_first_entry(&mut self, applied: Index) {
-        let has_initial_digest = self.cx.origin.get().is_some_and(|origin| origin.initial.is_some());
-        let has_joined =
-            self.engine.membership().members().next().is_some() || self.cx.engine_status.last > Index::ZERO;
+        let has_initial_digest = self
+            .cx
+            .origin
+            .get()
+            .is_some_and(|origin| origin.initial.is_some());
+        let has_joined = self.engine.membership().members().next().is_some()
+            || self.cx.engine_status.last > Index::ZERO;
         if !has_initial_digest && has_joined && self.log.compacted == Index::ZERO {
             self.apply.queue.guard_first_entry(applied);
         }
@@ -69,7 +77,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if self.members.is_bootstrapping() {
             return;
         }
-        if self.cx.origin.get().is_some_and(|origin| origin.initial.is_some()) {
+        if self
+            .cx
+            .origin
+            .get()
+            .is_some_and(|origin| origin.initial.is_some())
+        {
             self.members.versions.agree(ClusterVersion::BOOTSTRAPPED);
         }
         if let Some(op) = self.cx.origin.next_write() {
@@ -81,34 +94,53 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Sets the cluster ID from a committed entry, unless the cluster already has an ID.
     pub(crate) fn cluster_id_committed(&mut self, id: ClusterId) {
-        self.cx.origin.shared.get_or_init(|| Origin { id, initial: None });
+        self.cx
+            .origin
+            .shared
+            .get_or_init(|| Origin { id, initial: None });
     }
 
     /// Continues the bootstrap, if one is in progress. The node can vote only after the initial state is durable.
     #[cold]
     pub(crate) fn continue_bootstrap(&mut self) {
-        let Some(decision) = self.members.continue_bootstrap(&mut self.cx) else { return };
-        let Some(bootstrap) = &mut self.members.bootstrap else { return };
+        let Some(decision) = self.members.continue_bootstrap(&mut self.cx) else {
+            return;
+        };
+        let Some(bootstrap) = &mut self.members.bootstrap else {
+            return;
+        };
         if let Some(origin) = decision.origin {
             self.cx.origin.shared.get_or_init(|| origin);
         }
         if bootstrap.state.index <= self.apply.snapshot {
             return self.become_member(decision.members);
         }
-        self.out.apply.extend([ApplyWork::Bootstrapped(decision.members.clone()), ApplyWork::Snapshot]);
+        self.out.apply.extend([
+            ApplyWork::Bootstrapped(decision.members.clone()),
+            ApplyWork::Snapshot,
+        ]);
         bootstrap.saving = Some(decision);
     }
 
     /// Returns whether the snapshot of the initial state is being written.
     #[doc(hidden)]
     pub fn is_saving_initial_state(&self) -> bool {
-        self.members.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.saving.is_some())
+        self.members
+            .bootstrap
+            .as_ref()
+            .is_some_and(|bootstrap| bootstrap.saving.is_some())
     }
 
     /// Handles the result of writing the initial state: the index of the durable snapshot, or the cause of the failure.
     pub(crate) fn initial_state_saved(&mut self, index: Result<Index, String>) {
-        let saving = self.members.bootstrap.as_ref().and_then(|bootstrap| bootstrap.saving.clone());
-        let Some(BootstrapDecision { members, .. }) = saving else { return };
+        let saving = self
+            .members
+            .bootstrap
+            .as_ref()
+            .and_then(|bootstrap| bootstrap.saving.clone());
+        let Some(BootstrapDecision { members, .. }) = saving else {
+            return;
+        };
         let index = match index {
             Ok(index) => index,
             Err(cause) => return self.stop(initial_state_error(&cause)),
@@ -123,8 +155,11 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Ends the bootstrap, and starts the engine with `members`. With an empty membership, the node waits to be added.
     pub(crate) fn become_member(&mut self, members: Membership) {
-        let Some(bootstrap) = self.members.bootstrap.take() else { return };
-        let (setup, summary, writes) = bootstrap.into_setup(&members, self.apply.snapshot, self.cx.now);
+        let Some(bootstrap) = self.members.bootstrap.take() else {
+            return;
+        };
+        let (setup, summary, writes) =
+            bootstrap.into_setup(&members, self.apply.snapshot, self.cx.now);
         match E::recover(setup, &summary) {
             Ok(engine) => self.engine = engine,
             Err(error) => return self.stop(error.to_string()),
@@ -139,9 +174,17 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let node = log_field(self.cx.identity.node);
         let cluster_id = self.cluster_id().map(tracing::field::display);
         if members.voters().is_empty() {
-            tracing::info!(node, cluster_id, "joins a cluster that is bootstrapped already");
+            tracing::info!(
+                node,
+                cluster_id,
+                "joins a cluster that is bootstrapped already"
+            );
         } else {
-            tracing::info!(node, cluster_id, "all initial members are known: the cluster is bootstrapped");
+            tracing::info!(
+                node,
+                cluster_id,
+                "all initial members are known: the cluster is bootstrapped"
+            );
         }
         self.members.removal.begin(members.clone());
         self.members.before_log.set_initial_members(members.clone());
@@ -162,7 +205,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         }
         let effective = self.engine.membership();
         let was_known = self.members.is_of_cluster(peer, store, effective, &self.cx);
-        let relation = self.members.handshake(peer, store, hello, verdict, effective, &mut self.cx);
+        let relation = self
+            .members
+            .handshake(peer, store, hello, verdict, effective, &mut self.cx);
         if relation == Relation::Undecided
             && hello.is_some_and(|hello| hello.is_empty && hello.initial.is_none())
         {

@@ -93,5 +93,9 @@ impl<O> Members<O> {
 
 /// Formats node IDs as a comma-separated list.
 fn names(nodes: &[NodeId]) -> String {
-    nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(", ")
+    nodes
+        .iter()
+        .map(NodeId::to_string)
+        .collect::<Vec<_>>()
+        .join(", ")
 }

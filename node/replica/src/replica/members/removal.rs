@@ -65,8 +65,16 @@ impl RemovalDetector {
         snapshot: Option<&SnapshotMark>,
         summary: &LogSummary,
     ) -> Self {
-        let first_mark = snapshot.or(summary.snapshot.as_ref()).cloned().unwrap_or_default();
-        Self::new(me, first_mark.index, first_mark.membership, initial.contains(me))
+        let first_mark = snapshot
+            .or(summary.snapshot.as_ref())
+            .cloned()
+            .unwrap_or_default();
+        Self::new(
+            me,
+            first_mark.index,
+            first_mark.membership,
+            initial.contains(me),
+        )
     }
 
     pub(crate) const fn next_deadline(&self) -> Time {
@@ -90,7 +98,11 @@ impl RemovalDetector {
     /// Records the membership that entry `at` commits.
     pub(crate) fn record_membership(&mut self, now: Time, at: Index, members: Membership) {
         let is_effective = members.effective_from().is_some_and(|first| first <= at);
-        let members = if is_effective { members.without_outgoing() } else { members };
+        let members = if is_effective {
+            members.without_outgoing()
+        } else {
+            members
+        };
         let is_member = members.contains(self.me);
         let mut is_removed = self.was_member && !is_member;
         is_removed |= mutated("node/removed-before-it-was-added");
@@ -108,7 +120,11 @@ impl RemovalDetector {
 
     /// Records that all entries up to `index` are committed. Outgoing members of a change with an effective index stay until that index.
     pub(crate) fn record_committed(&mut self, now: Time, index: Index) {
-        if self.members.effective_from().is_some_and(|first| first <= index) {
+        if self
+            .members
+            .effective_from()
+            .is_some_and(|first| first <= index)
+        {
             let members = std::mem::take(&mut self.members).without_outgoing();
             self.record_membership(now, self.at, members);
         }
@@ -116,10 +132,17 @@ impl RemovalDetector {
 
     /// Records that node `by`, which has reached entry `as_of`, does not know this node.
     fn reported_by(&mut self, now: Time, by: NodeId, as_of: Index) {
-        let mut may_know = self.members.contains(self.me) && self.members.contains(by) && as_of >= self.at;
+        let mut may_know =
+            self.members.contains(self.me) && self.members.contains(by) && as_of >= self.at;
         may_know |= mutated("node/removal-from-any-sender");
         if may_know {
-            self.removed = Some((Removal { at: as_of, told_by: Some(by) }, now));
+            self.removed = Some((
+                Removal {
+                    at: as_of,
+                    told_by: Some(by),
+                },
+                now,
+            ));
         }
     }
 
@@ -145,7 +168,10 @@ impl RemovalDetector {
     }
 
     pub(crate) fn removal(&self) -> Option<Removal> {
-        self.removed.as_ref().filter(|_| self.is_confirmed).map(|(removal, _)| *removal)
+        self.removed
+            .as_ref()
+            .filter(|_| self.is_confirmed)
+            .map(|(removal, _)| *removal)
     }
 }
 
@@ -176,10 +202,13 @@ impl RemovalDetector {
         self.deadline = Time::MAX;
         // Whether the evidence still holds, and the time from which it counts as confirmed. Evidence from the node's own log has to
         // last for an election timeout, because the node may have been added again.
-        let evidence = self.removed.as_ref().map(|(removal, since)| match removal.told_by {
-            Some(_) => (!has_leader, cx.now),
-            None => (!is_listed, *since + timeout),
-        });
+        let evidence = self
+            .removed
+            .as_ref()
+            .map(|(removal, since)| match removal.told_by {
+                Some(_) => (!has_leader, cx.now),
+                None => (!is_listed, *since + timeout),
+            });
         let before = self.is_confirmed;
         self.is_confirmed = evidence.is_some_and(|(is_valid, from)| is_valid && from <= cx.now);
         match evidence {
@@ -189,7 +218,10 @@ impl RemovalDetector {
         }
         if self.is_confirmed != before {
             let back = || "this node is a member of the cluster again".to_owned();
-            cx.warn(self.removal().map_or_else(back, |removal| removal.to_string()));
+            cx.warn(
+                self.removal()
+                    .map_or_else(back, |removal| removal.to_string()),
+            );
         }
         self.ask_whether_known(has_leader, cx);
         // Requests fail before the removal is confirmed. If this node is being added again, its clients merely retry on another member.
@@ -229,11 +261,26 @@ mod tests {
     fn committed_membership_removes_and_readds_node() {
         let mut detector = third();
         detector.record_membership(Time(1), Index(20), voters(&[1, 2]));
-        assert_eq!(detector.removed, Some((Removal { at: Index(20), told_by: None }, Time(1))));
+        assert_eq!(
+            detector.removed,
+            Some((
+                Removal {
+                    at: Index(20),
+                    told_by: None
+                },
+                Time(1)
+            ))
+        );
         detector.record_membership(Time(2), Index(21), voters(&[1, 2, 4]));
         assert_eq!(
             detector.removed,
-            Some((Removal { at: Index(20), told_by: None }, Time(1))),
+            Some((
+                Removal {
+                    at: Index(20),
+                    told_by: None
+                },
+                Time(1)
+            )),
             "the first removal stays the evidence"
         );
         detector.record_membership(Time(3), Index(30), voters(&[1, 2, 3]));
@@ -246,17 +293,35 @@ mod tests {
         let with_effect_from = voters(&[1, 2]).with_effect_from([1, 2, 3].map(NodeId), Index(24));
         detector.record_membership(Time(1), Index(20), with_effect_from.expect("a few members"));
         detector.record_committed(Time(2), Index(23));
-        assert_eq!(detector.removed, None, "the node votes until the effective index");
+        assert_eq!(
+            detector.removed, None,
+            "the node votes until the effective index"
+        );
         detector.record_committed(Time(3), Index(24));
-        assert_eq!(detector.removed, Some((Removal { at: Index(20), told_by: None }, Time(3))));
-        assert!(!detector.knows(NodeId(3)), "the node is no longer in its own membership");
+        assert_eq!(
+            detector.removed,
+            Some((
+                Removal {
+                    at: Index(20),
+                    told_by: None
+                },
+                Time(3)
+            ))
+        );
+        assert!(
+            !detector.knows(NodeId(3)),
+            "the node is no longer in its own membership"
+        );
     }
 
     #[test]
     fn node_never_member_is_not_removed() {
         let mut detector = RemovalDetector::new(NodeId(4), Index(0), Membership::default(), false);
         detector.record_membership(Time(1), Index(10), voters(&[1, 2, 3]));
-        assert_eq!(detector.removed, None, "the node has not reached the entry that adds it");
+        assert_eq!(
+            detector.removed, None,
+            "the node has not reached the entry that adds it"
+        );
     }
 
     #[test]
@@ -271,11 +336,16 @@ mod tests {
     fn returning_learner_requests_promotion_periodically() {
         let interval = Duration::from_nanos(10);
         let mut detector = third();
-        assert!(!detector.is_promotion_due(Time(1), interval), "a voter needs no promotion");
+        assert!(
+            !detector.is_promotion_due(Time(1), interval),
+            "a voter needs no promotion"
+        );
         detector.record_membership(
             Time(1),
             Index(20),
-            voters(&[1, 2, 3]).with_return_of(NodeId(3)).expect("a voter"),
+            voters(&[1, 2, 3])
+                .with_return_of(NodeId(3))
+                .expect("a voter"),
         );
         let asked = [1, 2, 10, 11, 12].map(|now| detector.is_promotion_due(Time(now), interval));
         assert_eq!(asked, [true, false, false, true, false]);
@@ -286,10 +356,22 @@ mod tests {
     fn removal_report_from_lagging_or_unknown_node_is_ignored() {
         let mut detector = third();
         detector.reported_by(Time(1), NodeId(2), Index(9));
-        assert_eq!(detector.removed, None, "node 2 has not reached the entry that adds this node");
+        assert_eq!(
+            detector.removed, None,
+            "node 2 has not reached the entry that adds this node"
+        );
         detector.reported_by(Time(1), NodeId(7), Index(50));
         assert_eq!(detector.removed, None, "node 7 is not a member");
         detector.reported_by(Time(1), NodeId(2), Index(12));
-        assert_eq!(detector.removed, Some((Removal { at: Index(12), told_by: Some(NodeId(2)) }, Time(1))));
+        assert_eq!(
+            detector.removed,
+            Some((
+                Removal {
+                    at: Index(12),
+                    told_by: Some(NodeId(2))
+                },
+                Time(1)
+            ))
+        );
     }
 }

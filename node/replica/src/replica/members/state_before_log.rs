@@ -30,8 +30,13 @@ pub(crate) struct StateBeforeLog {
 impl StateBeforeLog {
     pub(crate) fn recover(snapshot: Option<&SnapshotMark>, log: &LogSummary) -> Self {
         let is_unchanged = log.compacted == Index::ZERO && log.memberships().is_empty();
-        let first_mark = log.snapshot.as_ref().filter(|mark| mark.index == Index::ZERO || is_unchanged);
-        let initial_members = first_mark.map(|mark| mark.membership.clone()).unwrap_or_default();
+        let first_mark = log
+            .snapshot
+            .as_ref()
+            .filter(|mark| mark.index == Index::ZERO || is_unchanged);
+        let initial_members = first_mark
+            .map(|mark| mark.membership.clone())
+            .unwrap_or_default();
         Self {
             local_state: None,
             initial_members,
@@ -53,14 +58,17 @@ impl StateBeforeLog {
 
     /// Returns whether `member`, with its current store, is an initial member.
     pub(crate) fn is_initial(&self, member: NodeId, effective: &Membership) -> bool {
-        self.initial_members.contains(member) && self.initial_members.store(member) == effective.store(member)
+        self.initial_members.contains(member)
+            && self.initial_members.store(member) == effective.store(member)
     }
 
     /// Fails unless this node may apply entry 1 to its state.
     #[cold]
     pub(crate) fn check(&self, cx: &Context) -> Result<(), String> {
         let initial = cx.origin.get().and_then(|origin| origin.initial);
-        let (Some(initial), Some((local_state, _))) = (initial, self.local_state) else { return Ok(()) };
+        let (Some(initial), Some((local_state, _))) = (initial, self.local_state) else {
+            return Ok(());
+        };
         // An initial member may have been upgraded to a program that can write its state.
         let is_unknown =
             initial == InitialState::UNWRITABLE && self.initial_members.contains(cx.identity.node);
@@ -79,7 +87,8 @@ impl StateBeforeLog {
 
     /// Sends the checksum that version 0.1.1 compares, unless all members are known to run a later version.
     pub(crate) fn send_checksum(&self, to: NodeId, cx: &mut Context) {
-        let is_wanted = cx.origin.get().is_none() && self.initial_members.contains(cx.identity.node);
+        let is_wanted =
+            cx.origin.get().is_none() && self.initial_members.contains(cx.identity.node);
         if let Some(checksum) = self.checksum().filter(|_| is_wanted) {
             cx.send(to, PeerMessage::StateChecksum(checksum));
         }
@@ -87,7 +96,8 @@ impl StateBeforeLog {
 
     /// Handles the checksum of another member's initial state, in a cluster without an ID. Warns if only this node has an initial state.
     pub(crate) fn checksum_received(&self, from: NodeId, other: StateChecksum, cx: &mut Context) {
-        if !self.is_saved && other.is_blank() && self.checksum().is_some_and(|own| !own.is_blank()) {
+        if !self.is_saved && other.is_blank() && self.checksum().is_some_and(|own| !own.is_blank())
+        {
             cx.warn(format!(
                 "this node was given a state at this start, and node {from} was not: the cluster did not begin with it, so what is read \
                  here may be wrong; start it without one, and restore a backup by bootstrapping a new cluster with it"

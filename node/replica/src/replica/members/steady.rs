@@ -25,12 +25,19 @@ struct Steady {
 }
 
 const fn leadership(engine_status: &EngineStatus) -> (Role, Generation, Option<NodeId>) {
-    (engine_status.role, engine_status.generation, engine_status.leader)
+    (
+        engine_status.role,
+        engine_status.generation,
+        engine_status.leader,
+    )
 }
 
 impl<O> WatchedMembers<O> {
     pub(crate) fn new(members: Members<O>) -> Self {
-        Self { members: Box::new(members), steady: None }
+        Self {
+            members: Box::new(members),
+            steady: None,
+        }
     }
 
     /// Returns whether the members have no work and no timer, and this node may act as a member.
@@ -43,14 +50,18 @@ impl<O> WatchedMembers<O> {
     }
 
     pub(crate) fn upgrade_changes(&self) -> u64 {
-        self.steady.as_ref().map_or_else(|| self.members.versions.changes(), |steady| steady.upgrade_changes)
+        self.steady.as_ref().map_or_else(
+            || self.members.versions.changes(),
+            |steady| steady.upgrade_changes,
+        )
     }
 
     /// Clears the steady flag if the engine's last step changed the leadership or the membership.
     #[inline]
     pub(crate) fn engine_stepped(&mut self, engine_status: &EngineStatus, effective: &Membership) {
         self.steady.take_if(|steady| {
-            steady.leadership != leadership(engine_status) || !steady.effective.is_clone_of(effective)
+            steady.leadership != leadership(engine_status)
+                || !steady.effective.is_clone_of(effective)
         });
     }
 

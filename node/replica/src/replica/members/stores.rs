@@ -32,7 +32,10 @@ pub(crate) struct StoreGuard {
 
 impl StoreGuard {
     pub(crate) fn new(is_substitute: bool) -> Self {
-        Self { is_substitute, ..Self::default() }
+        Self {
+            is_substitute,
+            ..Self::default()
+        }
     }
 
     pub(crate) const fn is_substitute(&self) -> bool {
@@ -48,7 +51,8 @@ impl StoreGuard {
     /// Lists a store of another cluster as rejected, without a warning, if it sends as a member that has another store.
     pub(super) fn refuse_quietly(&mut self, node: NodeId, found: StoreId, effective: &Membership) {
         if let Some(known) = effective.store(node) {
-            self.refused.insert(node, StoreRefusal { node, known, found });
+            self.refused
+                .insert(node, StoreRefusal { node, known, found });
         }
     }
 
@@ -64,7 +68,11 @@ impl StoreGuard {
 impl<O: Clone> Members<O> {
     /// Returns the rejected stores. This node's own store may be among them.
     pub(crate) fn refused_stores(&self, effective: &Membership, cx: &Context) -> Vec<StoreRefusal> {
-        let own = self.stores.own.iter().filter(|_| !cx.is_listed_in(effective));
+        let own = self
+            .stores
+            .own
+            .iter()
+            .filter(|_| !cx.is_listed_in(effective));
         self.stores.refused.values().chain(own).copied().collect()
     }
 
@@ -76,7 +84,9 @@ impl<O: Clone> Members<O> {
         effective: &Membership,
         cx: &mut Context,
     ) -> bool {
-        let Some(known) = effective.store(from) else { return true };
+        let Some(known) = effective.store(from) else {
+            return true;
+        };
         let mut is_accepted = known == store || self.is_ahead(from, store, known);
         is_accepted |= mutated("node/any-disk-is-believed");
         if is_accepted {
@@ -84,8 +94,19 @@ impl<O: Clone> Members<O> {
             return true;
         }
         let verdict = StoreVerdict::KnownBy(known);
-        self.send_hello(from, &PeerMessage::StoreVerdict { asked: store, verdict }, cx);
-        let refusal = StoreRefusal { node: from, known, found: store };
+        self.send_hello(
+            from,
+            &PeerMessage::StoreVerdict {
+                asked: store,
+                verdict,
+            },
+            cx,
+        );
+        let refusal = StoreRefusal {
+            node: from,
+            known,
+            found: store,
+        };
         if self.stores.refused.insert(from, refusal) != Some(refusal) {
             cx.warn(refusal.to_string());
         }
@@ -107,7 +128,8 @@ impl<O: Clone> Members<O> {
         match (verdict, relation) {
             (_, Relation::OtherCluster) => {}
             (StoreVerdict::KnownBy(known), _)
-                if !verdict.accepts(cx.identity.store) && (is_empty || relation == Relation::SameCluster) =>
+                if !verdict.accepts(cx.identity.store)
+                    && (is_empty || relation == Relation::SameCluster) =>
             {
                 self.own_store_refused(from, store, known, effective, cx);
             }
@@ -123,7 +145,11 @@ impl<O: Clone> Members<O> {
 
     /// Returns whether `store` is recorded for `member` by an entry that this node has not reached, and `known` is the previous store.
     fn is_ahead(&self, member: NodeId, store: StoreId, known: StoreId) -> bool {
-        let claimed = self.stores.ahead.get(&member).filter(|(ahead, _)| *ahead == store);
+        let claimed = self
+            .stores
+            .ahead
+            .get(&member)
+            .filter(|(ahead, _)| *ahead == store);
         let (upto, members) = self.removal.committed_membership();
         claimed.is_some_and(|(_, as_of)| *as_of > upto) && members.store(member) == Some(known)
     }
@@ -146,7 +172,10 @@ impl<O: Clone> Members<O> {
             return;
         }
         self.stores.ahead.insert(member, (store, as_of));
-        if effective.store(member).is_some_and(|known| self.is_ahead(member, store, known)) {
+        if effective
+            .store(member)
+            .is_some_and(|known| self.is_ahead(member, store, known))
+        {
             cx.actions.push(Action::SetStore(member, Some(store)));
         }
     }
@@ -166,12 +195,17 @@ impl<O: Clone> Members<O> {
             return self.send_hello(by, &PeerMessage::StoreVerdict { asked, verdict }, cx);
         }
         // The entry that records this store may never be committed. Then the current leader has to be asked to record the store.
-        let needs_readmission =
-            self.stores.is_substitute && cx.capabilities.membership_change && known != StoreId::default();
+        let needs_readmission = self.stores.is_substitute
+            && cx.capabilities.membership_change
+            && known != StoreId::default();
         if cx.is_listed_in(effective) && !needs_readmission {
             return;
         }
-        let refusal = StoreRefusal { node: cx.identity.node, known, found: cx.identity.store };
+        let refusal = StoreRefusal {
+            node: cx.identity.node,
+            known,
+            found: cx.identity.store,
+        };
         let is_new = self.stores.own.replace(refusal) != Some(refusal);
         if needs_readmission {
             if is_new {
@@ -191,7 +225,9 @@ impl<O> Members<O> {
     /// not campaign.
     pub(crate) fn may_tick(&self, effective: &Membership, cx: &Context) -> bool {
         let known = effective.store(cx.identity.node);
-        let has_other_store = known.map_or(self.stores.own.is_some(), |known| known != cx.identity.store);
+        let has_other_store = known.map_or(self.stores.own.is_some(), |known| {
+            known != cx.identity.store
+        });
         self.bootstrap.is_none() && !has_other_store
     }
 }
@@ -209,20 +245,36 @@ mod tests {
     #[test]
     fn unrecorded_store_is_rejected_until_it_names_later_entry() {
         let (mut cx, peer, [recorded, other]) = (context(2), NodeId(2), [7, 8].map(StoreId));
-        let effective =
-            Membership::of_voters([1, 2].map(NodeId)).unwrap().with_store(peer, recorded).unwrap();
+        let effective = Membership::of_voters([1, 2].map(NodeId))
+            .unwrap()
+            .with_store(peer, recorded)
+            .unwrap();
         let mut summary = LogSummary::default();
         summary.replay(&Op::SnapshotMark(SnapshotMark {
             membership: effective.clone(),
             ..SnapshotMark::default()
         }));
-        let mut members =
-            Members::<()>::recover(&cx.identity, &cx.config, &effective, &summary, false, None, None);
+        let mut members = Members::<()>::recover(
+            &cx.identity,
+            &cx.config,
+            &effective,
+            &summary,
+            false,
+            None,
+            None,
+        );
         assert!(members.admits(peer, recorded, &effective, &mut cx));
         assert!(!members.admits(peer, other, &effective, &mut cx));
-        let refusal = StoreRefusal { node: peer, known: recorded, found: other };
+        let refusal = StoreRefusal {
+            node: peer,
+            known: recorded,
+            found: other,
+        };
         assert_eq!(members.refused_stores(&effective, &cx), [refusal]);
         members.store_recorded_since(peer, other, Index(9), &effective, &mut cx);
-        assert!(members.admits(peer, other, &effective, &mut cx), "entry 9 may record the store");
+        assert!(
+            members.admits(peer, other, &effective, &mut cx),
+            "entry 9 may record the store"
+        );
     }
 }

@@ -53,7 +53,8 @@ impl TransportPeers {
 
     /// Returns whether the transport knows the `effective` membership, and no address has to be requested or recorded.
     pub(crate) fn is_steady(&self, effective: &Membership, cx: &Context) -> bool {
-        let are_addresses_kept = || self.discovery.is_steady(effective, cx) && self.records.is_steady(cx);
+        let are_addresses_kept =
+            || self.discovery.is_steady(effective, cx) && self.records.is_steady(cx);
         self.logged.is_none()
             && self.unknown.is_steady()
             && self.known == *effective
@@ -62,7 +63,10 @@ impl TransportPeers {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        let due = self.discovery.next_deadline().min(self.records.next_deadline());
+        let due = self
+            .discovery
+            .next_deadline()
+            .min(self.records.next_deadline());
         self.leaving.values().copied().fold(due, Time::min)
     }
 
@@ -82,7 +86,13 @@ impl TransportPeers {
 
     /// Appends the transport actions for changed addresses and stores, and for removed members whose time is over.
     #[cold]
-    fn apply_changes(&mut self, now: Time, members: &Membership, commit: Index, actions: &mut Vec<Action>) {
+    fn apply_changes(
+        &mut self,
+        now: Time,
+        members: &Membership,
+        commit: Index,
+        actions: &mut Vec<Action>,
+    ) {
         self.logged.take_if(|(index, _)| *index <= commit);
         let members = &match &self.logged {
             Some((_, logged)) => with_addresses(members, logged),
@@ -93,15 +103,22 @@ impl TransportPeers {
         if is_new {
             for node in members.members() {
                 self.leaving.remove(&node);
-                let address =
-                    members.address(node).filter(|address| self.known.address(node) != Some(address));
-                actions.extend(address.map(|address| Action::SetAddress(node, Some(address.to_owned()))));
+                let address = members
+                    .address(node)
+                    .filter(|address| self.known.address(node) != Some(address));
+                actions.extend(
+                    address.map(|address| Action::SetAddress(node, Some(address.to_owned()))),
+                );
             }
             let removed = || self.known.members().filter(|node| !members.contains(*node));
-            let stores = members.members().chain(removed()).map(|node| (node, members.store(node)));
+            let stores = members
+                .members()
+                .chain(removed())
+                .map(|node| (node, members.store(node)));
             let changed = stores.filter(|(node, store)| self.known.store(*node) != *store);
             actions.extend(changed.map(|(node, store)| Action::SetStore(node, store)));
-            self.leaving.extend(removed().map(|node| (node, now + self.timeout)));
+            self.leaving
+                .extend(removed().map(|node| (node, now + self.timeout)));
             self.known = members.clone().into_owned();
             self.records.reset(now);
         }
@@ -123,10 +140,17 @@ fn logged_members(summary: &LogSummary) -> Option<(Index, Membership)> {
 
 /// Returns `members` with the addresses that `others` lists.
 fn with_addresses<'a>(members: &'a Membership, others: &Membership) -> Cow<'a, Membership> {
-    let new = members.members().filter_map(|node| Some((node, others.address(node)?)));
+    let new = members
+        .members()
+        .filter_map(|node| Some((node, others.address(node)?)));
     new.fold(Cow::Borrowed(members), |members, (node, address)| {
-        let moved = (members.address(node) != Some(address))
-            .then(|| members.clone().into_owned().with_address(node, address).ok());
+        let moved = (members.address(node) != Some(address)).then(|| {
+            members
+                .clone()
+                .into_owned()
+                .with_address(node, address)
+                .ok()
+        });
         moved.flatten().map_or(members, Cow::Owned)
     })
 }
@@ -143,7 +167,12 @@ mod tests {
     }
 
     /// Returns the actions for the transport after an update with `members`.
-    fn update(peers: &mut TransportPeers, now: Time, members: &Membership, commit: u64) -> Vec<Action> {
+    fn update(
+        peers: &mut TransportPeers,
+        now: Time,
+        members: &Membership,
+        commit: u64,
+    ) -> Vec<Action> {
         let mut actions = Vec::new();
         peers.update(now, members, Index(commit), &mut actions);
         actions
@@ -153,13 +182,20 @@ mod tests {
     fn update_sets_addresses_at_once_and_removes_peers_later() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
         let (two, three) = (voters(&[1, 3]), voters(&[1, 2, 3]));
-        assert_eq!(update(&mut peers, Time(0), &three, 0), [], "no address is known");
+        assert_eq!(
+            update(&mut peers, Time(0), &three, 0),
+            [],
+            "no address is known"
+        );
         let addressed = three.with_address(NodeId(2), "b:1").unwrap();
         assert_eq!(update(&mut peers, Time(1), &addressed, 0), [to("b:1")]);
         assert_eq!(update(&mut peers, Time(2), &addressed, 0), []);
         assert_eq!(update(&mut peers, Time(3), &two, 0), []);
         let at = peers.next_deadline();
-        assert_eq!(update(&mut peers, at, &two, 0), [Action::SetAddress(NodeId(2), None)]);
+        assert_eq!(
+            update(&mut peers, at, &two, 0),
+            [Action::SetAddress(NodeId(2), None)]
+        );
         assert_eq!(
             update(&mut peers, at, &addressed, 0),
             [to("b:1")],
@@ -185,11 +221,30 @@ mod tests {
         let known = three.clone().with_store(NodeId(2), StoreId(7)).unwrap();
         let two = voters(&[1, 3]);
         let with_new_store = three.clone().with_store(NodeId(2), StoreId(8)).unwrap();
-        let actions_taken = [&three, &known, &known, &two, &three, &with_new_store, &three]
-            .map(|members| update(&mut peers, Time(0), members, 0));
+        let actions_taken = [
+            &three,
+            &known,
+            &known,
+            &two,
+            &three,
+            &with_new_store,
+            &three,
+        ]
+        .map(|members| update(&mut peers, Time(0), members, 0));
         let change = |store| vec![Action::SetStore(NodeId(2), store)];
         let (first, again) = (change(Some(StoreId(7))), change(Some(StoreId(8))));
-        assert_eq!(actions_taken, [vec![], first, vec![], change(None), vec![], again, change(None)]);
+        assert_eq!(
+            actions_taken,
+            [
+                vec![],
+                first,
+                vec![],
+                change(None),
+                vec![],
+                again,
+                change(None)
+            ]
+        );
     }
 
     /// The other members may have committed a different entry at that index.
@@ -199,9 +254,16 @@ mod tests {
         let mut summary = LogSummary::default();
         let (proposal, time) = (ProposalId::default(), LogTime::ZERO);
         let moved = Entry::new(EntryKind::Membership, 0, proposal, time, at("b:1").encode());
-        summary.replay(&Op::Put(Entry { index: Index(7), ..moved }));
+        summary.replay(&Op::Put(Entry {
+            index: Index(7),
+            ..moved
+        }));
         let mut peers = TransportPeers::new(Duration::from_secs(1), &summary);
-        let actions_taken = [0, 6, 7, 8].map(|commit| update(&mut peers, Time(0), &at("a:1"), commit));
-        assert_eq!(actions_taken, [vec![to("b:1")], vec![], vec![to("a:1")], vec![]]);
+        let actions_taken =
+            [0, 6, 7, 8].map(|commit| update(&mut peers, Time(0), &at("a:1"), commit));
+        assert_eq!(
+            actions_taken,
+            [vec![to("b:1")], vec![], vec![to("a:1")], vec![]]
+        );
     }
 }

@@ -86,8 +86,12 @@ impl Versions {
 
     /// Returns whether the schemas were exchanged and match, and no new version is to be agreed on.
     pub(crate) fn is_steady(&self, members: &Membership, me: NodeId) -> bool {
-        let is_digest_sent = self.schemas.is_digest_sent || members.members().all(|member| member == me);
-        is_digest_sent && !self.is_ahead() && !self.schemas.are_mixed() && self.next_deadline() == Time::MAX
+        let is_digest_sent =
+            self.schemas.is_digest_sent || members.members().all(|member| member == me);
+        is_digest_sent
+            && !self.is_ahead()
+            && !self.schemas.are_mixed()
+            && self.next_deadline() == Time::MAX
     }
 
     /// Returns whether `node` has reported its version. If so, it can decode messages that release 0.1.0 cannot.
@@ -117,7 +121,11 @@ impl Versions {
             self.waited = Some(deadline);
             self.changes += 1;
         }
-        self.deadline = if self.waited.is_none() { expires_at } else { Time::MAX };
+        self.deadline = if self.waited.is_none() {
+            expires_at
+        } else {
+            Time::MAX
+        };
     }
 
     /// Records a query to `node`, and expires its report if that is too old.
@@ -134,12 +142,15 @@ impl Versions {
 
     /// Returns the lowest version of all members, if each has reported its version at or after `since`.
     fn lowest(&self, members: &Membership, me: NodeId, since: Time) -> Option<ClusterVersion> {
-        members.members().filter(|member| *member != me).try_fold(self.own, |lowest, member| {
-            match self.reports.get(&member)? {
-                Report::Runs(version, at) if *at >= since => Some(lowest.lowest(*version)),
-                _ => None,
-            }
-        })
+        members
+            .members()
+            .filter(|member| *member != me)
+            .try_fold(self.own, |lowest, member| {
+                match self.reports.get(&member)? {
+                    Report::Runs(version, at) if *at >= since => Some(lowest.lowest(*version)),
+                    _ => None,
+                }
+            })
     }
 }
 
@@ -156,13 +167,26 @@ impl Versions {
 
     /// Returns the progress of the upgrade.
     pub(crate) fn upgrade(&self, me: NodeId, members: &Membership) -> Upgrade {
-        let Self { own, agreed, reports, waited, .. } = self;
-        let mut upgrade = Upgrade { agreed: *agreed, own: *own, waited: *waited, behind: Vec::new() };
+        let Self {
+            own,
+            agreed,
+            reports,
+            waited,
+            ..
+        } = self;
+        let mut upgrade = Upgrade {
+            agreed: *agreed,
+            own: *own,
+            waited: *waited,
+            behind: Vec::new(),
+        };
         if self.is_ahead() {
             let others = members.members().filter(|node| *node != me);
             upgrade.behind = others
                 .filter_map(|node| match reports.get(&node)? {
-                    Report::Runs(version, _) => (!version.covers(*own)).then_some((node, Some(*version))),
+                    Report::Runs(version, _) => {
+                        (!version.covers(*own)).then_some((node, Some(*version)))
+                    }
                     Report::TimedOut => Some((node, None)),
                     Report::Pending(_) => None,
                 })
@@ -187,8 +211,14 @@ impl Versions {
     ) -> bool {
         // Another version of the state machine may have other commands, so its schema is not compared.
         let is_same_version = version.machine == self.own.machine;
-        if self.schemas.record_digest(cx.now, from, if is_same_version { schema } else { 0 }) {
-            cx.send(from, PeerMessage::PayloadSchema(PayloadSchema::clone(self.schemas.own())));
+        if self
+            .schemas
+            .record_digest(cx.now, from, if is_same_version { schema } else { 0 })
+        {
+            cx.send(
+                from,
+                PeerMessage::PayloadSchema(PayloadSchema::clone(self.schemas.own())),
+            );
         }
         if asks {
             self.send_version(from, false, cx);
@@ -209,7 +239,13 @@ impl Versions {
         let supports_health = cx.health_enabled_at.is_some();
         cx.send(
             to,
-            PeerMessage::Version { version, asks, schema, supports_placement: true, supports_health },
+            PeerMessage::Version {
+                version,
+                asks,
+                schema,
+                supports_placement: true,
+                supports_health,
+            },
         );
     }
 
@@ -278,8 +314,16 @@ impl Versions {
         }
         let is_due = self.query_at <= cx.now;
         if is_due {
-            let is_awaited = self.reports.values().any(|report| matches!(report, Report::Pending(_)));
-            self.query_at = cx.now + if is_awaited { cx.config.heartbeat } else { timeout };
+            let is_awaited = self
+                .reports
+                .values()
+                .any(|report| matches!(report, Report::Pending(_)));
+            self.query_at = cx.now
+                + if is_awaited {
+                    cx.config.heartbeat
+                } else {
+                    timeout
+                };
         }
         self.deadline = self.query_at.min(self.deadline);
         for node in members.members().filter(|node| is_due && *node != me) {

@@ -34,8 +34,12 @@ pub(super) struct Candidate {
 ///
 /// While the best ready voter has too few reports, no other voter is chosen, because leadership would then move twice.
 pub(super) fn successor(leader: &Candidate, others: &[Candidate]) -> Option<(NodeId, MoveReason)> {
-    let (best, reason) = preferred(leader, others.iter().filter(|other| other.ready_reports > 0))?;
-    let is_sustained = !matches!(reason, MoveReason::Latency { .. }) || best.gain_reports >= GAIN_REPORTS_MIN;
+    let (best, reason) = preferred(
+        leader,
+        others.iter().filter(|other| other.ready_reports > 0),
+    )?;
+    let is_sustained =
+        !matches!(reason, MoveReason::Latency { .. }) || best.gain_reports >= GAIN_REPORTS_MIN;
     (best.ready_reports >= READY_REPORTS_MIN && is_sustained).then_some((best.node, reason))
 }
 
@@ -44,11 +48,23 @@ pub(super) fn preferred<'a>(
     leader: &Candidate,
     others: impl Iterator<Item = &'a Candidate>,
 ) -> Option<(&'a Candidate, MoveReason)> {
-    let best = others
-        .min_by_key(|other| (Reverse(other.rank), other.latency.unwrap_or(Duration::MAX), other.node))?;
+    let best = others.min_by_key(|other| {
+        (
+            Reverse(other.rank),
+            other.latency.unwrap_or(Duration::MAX),
+            other.node,
+        )
+    })?;
     if best.rank > leader.rank {
         let enters_zone = best.rank.is_in_preferred_zone && !leader.rank.is_in_preferred_zone;
-        return Some((best, if enters_zone { MoveReason::Zone } else { MoveReason::Priority }));
+        return Some((
+            best,
+            if enters_zone {
+                MoveReason::Zone
+            } else {
+                MoveReason::Priority
+            },
+        ));
     }
     let (before, after) = leader.latency.zip(best.latency)?;
     (best.rank == leader.rank && has_gain(before, after))
@@ -70,7 +86,13 @@ pub(super) fn write_latency(
     writers: &[(NodeId, u64)],
     round_trip: impl Fn(NodeId) -> Option<Duration>,
 ) -> Option<Duration> {
-    let round_trip = |node| if node == candidate { Some(Duration::ZERO) } else { round_trip(node) };
+    let round_trip = |node| {
+        if node == candidate {
+            Some(Duration::ZERO)
+        } else {
+            round_trip(node)
+        }
+    };
     let mut to_voters: Vec<Duration> = voters.iter().copied().filter_map(round_trip).collect();
     to_voters.sort_unstable();
     let commit = *to_voters.get(quorum.checked_sub(1)?)?;
@@ -94,7 +116,11 @@ mod tests {
 
     /// Returns a voter that has been ready for long. `rank` is the engine's priority, the zone and the priority.
     fn voter(node: u64, rank: (u8, bool, u8), latency_ms: u64) -> Candidate {
-        let rank = Rank { engine_priority: rank.0, is_in_preferred_zone: rank.1, priority: rank.2 };
+        let rank = Rank {
+            engine_priority: rank.0,
+            is_in_preferred_zone: rank.1,
+            priority: rank.2,
+        };
         Candidate {
             node: NodeId(node),
             rank,
@@ -113,21 +139,50 @@ mod tests {
             voter(4, (0, false, 9), 200),
             voter(5, (0, false, 0), 1),
         ];
-        let latency = MoveReason::Latency { before: ms(100), after: ms(1) };
-        for (first, reason) in
-            [MoveReason::Priority, MoveReason::Zone, MoveReason::Priority, latency].into_iter().enumerate()
+        let latency = MoveReason::Latency {
+            before: ms(100),
+            after: ms(1),
+        };
+        for (first, reason) in [
+            MoveReason::Priority,
+            MoveReason::Zone,
+            MoveReason::Priority,
+            latency,
+        ]
+        .into_iter()
+        .enumerate()
         {
-            assert_eq!(successor(&leader, &others[first..]), Some((others[first].node, reason)));
-            assert_eq!(successor(&others[first], &others[first + 1..]), None, "no move to a lower rank");
+            assert_eq!(
+                successor(&leader, &others[first..]),
+                Some((others[first].node, reason))
+            );
+            assert_eq!(
+                successor(&others[first], &others[first + 1..]),
+                None,
+                "no move to a lower rank"
+            );
         }
     }
 
     #[test]
     fn successor_skips_unready_voter_and_waits_for_newly_ready_voter() {
-        let (leader, second, best) =
-            (voter(1, (0, false, 0), 1), voter(2, (0, false, 1), 1), voter(3, (0, false, 2), 1));
+        let (leader, second, best) = (
+            voter(1, (0, false, 0), 1),
+            voter(2, (0, false, 1), 1),
+            voter(3, (0, false, 2), 1),
+        );
         let chosen = |ready_reports| {
-            successor(&leader, &[second, Candidate { ready_reports, ..best }]).map(|(node, _)| node.0)
+            successor(
+                &leader,
+                &[
+                    second,
+                    Candidate {
+                        ready_reports,
+                        ..best
+                    },
+                ],
+            )
+            .map(|(node, _)| node.0)
         };
         assert_eq!([0, 1, 2].map(chosen), [Some(2), None, Some(3)]);
     }
@@ -135,7 +190,10 @@ mod tests {
     #[test]
     fn successor_by_latency_needs_sustained_relative_and_absolute_gain() {
         let moves = |before, after, gain_reports| {
-            let other = Candidate { gain_reports, ..voter(2, (0, false, 0), after) };
+            let other = Candidate {
+                gain_reports,
+                ..voter(2, (0, false, 0), after)
+            };
             successor(&voter(1, (0, false, 0), before), &[other]).is_some()
         };
         assert!(moves(100, 80, 6) && moves(3, 1, 6));
@@ -147,10 +205,14 @@ mod tests {
     #[test]
     fn write_latency_adds_nearest_quorum_and_weighted_forwarding() {
         let voters = [1, 2, 3, 4, 5].map(NodeId);
-        let round_trip =
-            |node: NodeId| [None, Some(ms(40)), Some(ms(4)), Some(ms(20)), None][node.0 as usize - 1];
+        let round_trip = |node: NodeId| {
+            [None, Some(ms(40)), Some(ms(4)), Some(ms(20)), None][node.0 as usize - 1]
+        };
         let estimate = |quorum, writers: &[(u64, u64)]| {
-            let writers: Vec<_> = writers.iter().map(|&(node, weight)| (NodeId(node), weight)).collect();
+            let writers: Vec<_> = writers
+                .iter()
+                .map(|&(node, weight)| (NodeId(node), weight))
+                .collect();
             write_latency(NodeId(1), (&voters, quorum), &writers, round_trip)
         };
         assert_eq!(estimate(3, &[(1, 3), (2, 1)]), Some(ms(20 + 10)));

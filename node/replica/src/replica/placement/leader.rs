@@ -35,7 +35,10 @@ pub(super) struct Reporter {
 impl Reporter {
     /// Discards the report, and keeps the backoff.
     pub(super) fn expire(&mut self) {
-        *self = Self { backoff: self.backoff, ..Self::default() };
+        *self = Self {
+            backoff: self.backoff,
+            ..Self::default()
+        };
     }
 }
 
@@ -44,28 +47,59 @@ impl Placement {
     ///
     /// The leader's estimate uses its shortest round trips, and the other estimates use medians. So neither noise nor the queues of a loaded
     /// leader appear as a gain.
-    fn candidates(&self, rank: Rank, engine: &impl Engine, cx: &Context) -> (Candidate, Vec<Candidate>) {
+    fn candidates(
+        &self,
+        rank: Rank,
+        engine: &impl Engine,
+        cx: &Context,
+    ) -> (Candidate, Vec<Candidate>) {
         let (me, measurements) = (cx.identity.node, self.measurements.as_ref());
         let (voters, quorum) = (engine.membership().voters(), engine.commit_quorum());
-        let writers = measurements.map(|measurements| measurements.writers(me)).unwrap_or_default();
+        let writers = measurements
+            .map(|measurements| measurements.writers(me))
+            .unwrap_or_default();
         let others = voters.iter().filter_map(|&node| {
-            let reporter = self.reporters.get(&node).filter(|reporter| cx.now < reporter.expires_at)?;
-            let Reporter { ref report, ready_reports, gain_reports, .. } = *reporter;
+            let reporter = self
+                .reporters
+                .get(&node)
+                .filter(|reporter| cx.now < reporter.expires_at)?;
+            let Reporter {
+                ref report,
+                ready_reports,
+                gain_reports,
+                ..
+            } = *reporter;
             let latency = decision::write_latency(node, (voters, quorum), &writers, |to| {
                 report.round_trips.get(&to).copied()
             });
-            Some(Candidate { node, rank: report.rank, latency, ready_reports, gain_reports })
+            Some(Candidate {
+                node,
+                rank: report.rank,
+                latency,
+                ready_reports,
+                gain_reports,
+            })
         });
         let latency = decision::write_latency(me, (voters, quorum), &writers, |to| {
             measurements?.shortest_round_trip(to)
         });
-        (Candidate { node: me, rank, latency, ready_reports: 0, gain_reports: 0 }, others.collect())
+        (
+            Candidate {
+                node: me,
+                rank,
+                latency,
+                ready_reports: 0,
+                gain_reports: 0,
+            },
+            others.collect(),
+        )
     }
 
     /// Returns the reason for the move that began the current term, if that was less than `count` election timeouts ago.
     fn moved_within(&self, count: u32, cx: &Context) -> Option<MoveReason> {
         let (term, moved) = self.term.zip(self.status.last_move)?;
-        let is_recent = moved.generation == term.generation && cx.now.since(term.since) < timeouts(count, cx);
+        let is_recent =
+            moved.generation == term.generation && cx.now.since(term.since) < timeouts(count, cx);
         is_recent.then_some(moved.reason)
     }
 
@@ -81,11 +115,14 @@ impl Placement {
             Some((best, _)) => PlacementReason::Waiting { node: best.node },
             None if rank.is_in_preferred_zone => PlacementReason::Zone,
             None if rank > Rank::default() => PlacementReason::Priority,
-            None => leader
-                .latency
-                .map_or(PlacementReason::Elected, |estimate| PlacementReason::Latency { estimate }),
+            None => leader.latency.map_or(PlacementReason::Elected, |estimate| {
+                PlacementReason::Latency { estimate }
+            }),
         };
-        self.set_status(PlacementStatus { reason: Some(reason), ..self.status });
+        self.set_status(PlacementStatus {
+            reason: Some(reason),
+            ..self.status
+        });
     }
 
     /// Returns whether `node` is a voter whose log has caught up, in a cluster without a membership change.
@@ -108,39 +145,75 @@ impl Placement {
         engine: &impl Engine,
         cx: &Context,
     ) {
-        let is_eligible = report.can_lead && !self.is_suspended(cx) && self.has_caught_up(from, engine);
+        let is_eligible =
+            report.can_lead && !self.is_suspended(cx) && self.has_caught_up(from, engine);
         let reporter = self.reporters.entry(from).or_default();
         if cx.now >= reporter.expires_at {
             reporter.expire();
         }
         let is_ready = is_eligible && cx.now >= reporter.backoff.until;
-        reporter.ready_reports = if is_ready { reporter.ready_reports.saturating_add(1) } else { 0 };
+        reporter.ready_reports = if is_ready {
+            reporter.ready_reports.saturating_add(1)
+        } else {
+            0
+        };
         reporter.expires_at = cx.now + rounds(REPORT_ROUNDS, cx);
         if is_ready && report.rank > rank {
             self.awake_until = reporter.expires_at;
         }
         reporter.report = report;
-        let Some(writes) = self.measurements.as_ref().map(|measurements| measurements.writes) else { return };
+        let Some(writes) = self
+            .measurements
+            .as_ref()
+            .map(|measurements| measurements.writes)
+        else {
+            return;
+        };
         let (leader, others) = self.candidates(rank, engine, cx);
-        let latency = others.iter().find(|other| other.node == from).and_then(|other| other.latency);
-        let has_gain =
-            leader.latency.zip(latency).is_some_and(|(before, after)| decision::has_gain(before, after));
+        let latency = others
+            .iter()
+            .find(|other| other.node == from)
+            .and_then(|other| other.latency);
+        let has_gain = leader
+            .latency
+            .zip(latency)
+            .is_some_and(|(before, after)| decision::has_gain(before, after));
         let counts = has_gain && self.moved_within(HOLD_OFF_TIMEOUTS, cx).is_none();
         let reporter = self.reporters.entry(from).or_default();
         // A single burst of writes is no sustained gain, although its weight lasts.
         let has_new_writes = std::mem::replace(&mut reporter.writes, writes) != writes;
-        reporter.gain_reports =
-            if counts { reporter.gain_reports.saturating_add(has_new_writes.into()) } else { 0 };
+        reporter.gain_reports = if counts {
+            reporter.gain_reports.saturating_add(has_new_writes.into())
+        } else {
+            0
+        };
     }
 
     /// Records a transfer that this leader has begun, and announces it to the members that report.
     pub(crate) fn announce(&mut self, to: Option<NodeId>, reason: MoveReason, cx: &mut Context) {
         let (generation, from) = (cx.engine_status.generation, cx.identity.node);
         let deadline = cx.now + cx.config.election_timeout_max;
-        self.transfer = Some(Transfer { generation, from, to, reason, deadline });
+        self.transfer = Some(Transfer {
+            generation,
+            from,
+            to,
+            reason,
+            deadline,
+        });
         // A report expires while the group is quiescent, so every member that has reported in this term is informed.
-        for (node, _) in self.reporters.iter().filter(|(_, reporter)| reporter.expires_at > Time::ZERO) {
-            cx.send(*node, PeerMessage::Placement(PlacementMessage::Transfer { generation, to, reason }));
+        for (node, _) in self
+            .reporters
+            .iter()
+            .filter(|(_, reporter)| reporter.expires_at > Time::ZERO)
+        {
+            cx.send(
+                *node,
+                PeerMessage::Placement(PlacementMessage::Transfer {
+                    generation,
+                    to,
+                    reason,
+                }),
+            );
         }
     }
 }
@@ -154,11 +227,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         last_move: Option<LeaderMove>,
     ) {
         let rank = self.rank();
-        let Self { placement, engine, cx, .. } = self;
+        let Self {
+            placement,
+            engine,
+            cx,
+            ..
+        } = self;
         if !engine.membership().contains(from) {
             return;
         }
-        report.round_trips.retain(|node, _| engine.membership().contains(*node));
+        report
+            .round_trips
+            .retain(|node, _| engine.membership().contains(*node));
         let placement = placement.get_or_insert_default();
         placement.observe_leader(cx);
         let generation = cx.engine_status.generation;
@@ -169,7 +249,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         placement.update_reason(rank, engine, cx);
         cx.send(
             from,
-            PeerMessage::Placement(PlacementMessage::Status { generation, status: placement.status }),
+            PeerMessage::Placement(PlacementMessage::Status {
+                generation,
+                status: placement.status,
+            }),
         );
         let (leader, others) = placement.candidates(rank, engine, cx);
         if let Some((to, reason)) = decision::successor(&leader, &others)
@@ -185,10 +268,18 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         self.members.admin.is_transferring = true;
         self.transfer_leadership_to(Some(to));
         // An engine that refuses the transfer does so at once, which clears the flag. The next report causes another attempt.
-        if let Self { placement: Some(placement), members, cx, .. } = self
+        if let Self {
+            placement: Some(placement),
+            members,
+            cx,
+            ..
+        } = self
             && members.admin.is_transferring
         {
-            log(cx, format_args!("transferring leadership to node {to}, {reason}"));
+            log(
+                cx,
+                format_args!("transferring leadership to node {to}, {reason}"),
+            );
             placement.announce(Some(to), reason, cx);
             let reporter = placement.reporters.entry(to).or_default();
             reporter.backoff.start(cx);

@@ -55,8 +55,15 @@ impl Measurements {
     fn sorted_samples(&self, node: NodeId) -> Vec<Duration> {
         let is_reachable =
             |samples: &&VecDeque<_>| samples.iter().take(SILENT_ROUNDS_MAX).any(Option::is_some);
-        let mut sorted: Vec<_> =
-            self.samples.get(&node).filter(is_reachable).into_iter().flatten().flatten().copied().collect();
+        let mut sorted: Vec<_> = self
+            .samples
+            .get(&node)
+            .filter(is_reachable)
+            .into_iter()
+            .flatten()
+            .flatten()
+            .copied()
+            .collect();
         sorted.sort_unstable();
         sorted
     }
@@ -69,13 +76,18 @@ impl Measurements {
     /// Returns the median of the recent round trips to each reachable member.
     pub(super) fn median_round_trips(&self) -> BTreeMap<NodeId, Duration> {
         let median = |samples: Vec<Duration>| samples.get(samples.len() / 2).copied();
-        self.samples.keys().filter_map(|node| Some((*node, median(self.sorted_samples(*node))?))).collect()
+        self.samples
+            .keys()
+            .filter_map(|node| Some((*node, median(self.sorted_samples(*node))?)))
+            .collect()
     }
 
     /// Returns the reachable members at which writes arrive, with their weights.
     pub(super) fn writers(&self, me: NodeId) -> Vec<(NodeId, u64)> {
         let writers = self.weights.iter().map(|(node, weight)| (*node, *weight));
-        writers.filter(|(node, _)| *node == me || self.shortest_round_trip(*node).is_some()).collect()
+        writers
+            .filter(|(node, _)| *node == me || self.shortest_round_trip(*node).is_some())
+            .collect()
     }
 }
 
@@ -88,26 +100,37 @@ mod tests {
 
     #[test]
     fn round_trips_use_recent_samples_of_reachable_member() {
-        let (mut measurements, members) =
-            (Measurements::default(), Membership::of_voters([ME, PEER]).unwrap());
+        let (mut measurements, members) = (
+            Measurements::default(),
+            Membership::of_voters([ME, PEER]).unwrap(),
+        );
         let mut round = |sample_ms: Option<u64>| {
             measurements.begin_round(&members, ME);
             sample_ms
                 .into_iter()
                 .for_each(|ms| measurements.record_round_trip(PEER, Duration::from_millis(ms)));
-            let both =
-                measurements.shortest_round_trip(PEER).zip(measurements.median_round_trips().remove(&PEER));
+            let both = measurements
+                .shortest_round_trip(PEER)
+                .zip(measurements.median_round_trips().remove(&PEER));
             both.map(|(shortest, median)| (shortest.as_millis(), median.as_millis()))
         };
-        assert_eq!([1, 90, 50].map(|ms| round(Some(ms))), [(1, 1), (1, 90), (1, 50)].map(Some));
-        assert_eq!([Some(50); 6].map(&mut round)[4..], [(1, 50), (50, 50)].map(Some));
+        assert_eq!(
+            [1, 90, 50].map(|ms| round(Some(ms))),
+            [(1, 1), (1, 90), (1, 50)].map(Some)
+        );
+        assert_eq!(
+            [Some(50); 6].map(&mut round)[4..],
+            [(1, 50), (50, 50)].map(Some)
+        );
         assert_eq!([None; 4].map(&mut round)[2..], [Some((50, 50)), None]);
     }
 
     #[test]
     fn writer_without_new_writes_is_dropped() {
-        let (mut measurements, members) =
-            (Measurements::default(), Membership::of_voters([ME, PEER]).unwrap());
+        let (mut measurements, members) = (
+            Measurements::default(),
+            Membership::of_voters([ME, PEER]).unwrap(),
+        );
         measurements.record_writes(ME, 1000);
         measurements.begin_round(&members, ME);
         assert_eq!(measurements.writers(ME), [(ME, 750 * WRITE_WEIGHT)]);

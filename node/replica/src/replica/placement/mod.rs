@@ -112,8 +112,14 @@ fn rounds(count: u32, cx: &Context) -> Duration {
 impl Placement {
     /// Returns the state for a member with placement options.
     pub(crate) fn of(config: &NodeConfig) -> Option<Box<Self>> {
-        let measurements = (config.leader_placement == LeaderPlacement::Latency).then(Measurements::default);
-        config.has_placement().then(|| Box::new(Self { measurements, ..Self::default() }))
+        let measurements =
+            (config.leader_placement == LeaderPlacement::Latency).then(Measurements::default);
+        config.has_placement().then(|| {
+            Box::new(Self {
+                measurements,
+                ..Self::default()
+            })
+        })
     }
 
     /// Returns whether this leader is about to move leadership, and so must not quiesce.
@@ -129,16 +135,26 @@ impl Placement {
     /// Records the version message of `from`.
     pub(crate) fn version_received(&mut self, from: NodeId, supports_placement: bool) {
         if let Some(term) = self.term.as_mut().filter(|term| term.leader == from)
-            && term.supports_placement.replace(supports_placement).is_none()
+            && term
+                .supports_placement
+                .replace(supports_placement)
+                .is_none()
         {
             self.round_at = Time::ZERO;
         }
     }
 
     /// Records the round trip of a clock query.
-    pub(crate) fn clock_message_received(&mut self, from: NodeId, message: ClockMessage, cx: &Context) {
+    pub(crate) fn clock_message_received(
+        &mut self,
+        from: NodeId,
+        message: ClockMessage,
+        cx: &Context,
+    ) {
         if let Some(measurements) = &mut self.measurements
-            && let ClockMessage::Reading { incarnation, asked, .. } = message
+            && let ClockMessage::Reading {
+                incarnation, asked, ..
+            } = message
             && incarnation == cx.identity.incarnation
             && asked <= cx.now
         {
@@ -153,10 +169,17 @@ impl Placement {
 
     /// Records a move, unless a later move is known.
     fn record_move(&mut self, moved: LeaderMove, cx: &Context) {
-        if self.status.last_move.is_some_and(|known| known.generation >= moved.generation) {
+        if self
+            .status
+            .last_move
+            .is_some_and(|known| known.generation >= moved.generation)
+        {
             return;
         }
-        self.set_status(PlacementStatus { last_move: Some(moved), ..self.status });
+        self.set_status(PlacementStatus {
+            last_move: Some(moved),
+            ..self.status
+        });
         if let Some(reporter) = self.reporters.get_mut(&moved.to) {
             reporter.backoff = LeadershipBackoff::default();
         }
@@ -169,10 +192,17 @@ impl Placement {
     fn observe_leader(&mut self, cx: &Context) {
         let (generation, leader) = (cx.engine_status.generation, cx.engine_status.leader);
         self.transfer.take_if(|transfer| cx.now > transfer.deadline);
-        if self.term.map(|term| (term.generation, term.leader)) != leader.map(|leader| (generation, leader)) {
-            let next =
-                leader.map(|leader| Term { generation, leader, since: cx.now, supports_placement: None });
-            let led = std::mem::replace(&mut self.term, next).filter(|term| term.leader == cx.identity.node);
+        if self.term.map(|term| (term.generation, term.leader))
+            != leader.map(|leader| (generation, leader))
+        {
+            let next = leader.map(|leader| Term {
+                generation,
+                leader,
+                since: cx.now,
+                supports_placement: None,
+            });
+            let led = std::mem::replace(&mut self.term, next)
+                .filter(|term| term.leader == cx.identity.node);
             if led.is_some_and(|led| cx.now.since(led.since) >= timeouts(STABLE_TIMEOUTS, cx)) {
                 self.backoff = LeadershipBackoff::default();
             }
@@ -180,17 +210,34 @@ impl Placement {
                 self.backoff.start(cx);
             }
             self.reporters.values_mut().for_each(Reporter::expire);
-            self.set_status(PlacementStatus { reason: None, ..self.status });
+            self.set_status(PlacementStatus {
+                reason: None,
+                ..self.status
+            });
             // The commit index of a new leader may be far behind its log.
-            self.commits = [if cx.leads() { cx.engine_status.last } else { cx.engine_status.commit }; 2];
+            self.commits = [if cx.leads() {
+                cx.engine_status.last
+            } else {
+                cx.engine_status.commit
+            }; 2];
             (self.round_at, self.awake_until) = (Time::ZERO, Time::ZERO);
         }
         if let Some(to) = leader
-            && let Some(transfer) = self.transfer.take_if(|transfer| transfer.generation < generation)
+            && let Some(transfer) = self
+                .transfer
+                .take_if(|transfer| transfer.generation < generation)
             && to != transfer.from
             && transfer.to.is_none_or(|target| target == to)
         {
-            self.record_move(LeaderMove { from: transfer.from, to, generation, reason: transfer.reason }, cx);
+            self.record_move(
+                LeaderMove {
+                    from: transfer.from,
+                    to,
+                    generation,
+                    reason: transfer.reason,
+                },
+                cx,
+            );
         }
     }
 }
@@ -198,7 +245,11 @@ impl Placement {
 /// Logs an event of placement. Groups log at debug level, because thousands of them may move at once.
 fn log(cx: &Context, message: std::fmt::Arguments<'_>) {
     let node = log_field(cx.identity.node);
-    if cx.is_hosted { tracing::debug!(node, "{message}") } else { tracing::info!(node, "{message}") }
+    if cx.is_hosted {
+        tracing::debug!(node, "{message}")
+    } else {
+        tracing::info!(node, "{message}")
+    }
 }
 
 impl<E: Engine, P, R> Replica<E, P, R> {
@@ -210,20 +261,33 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Returns a number that changes whenever [`leader_placement`](Self::leader_placement) changes.
     #[doc(hidden)]
     pub fn placement_changes(&self) -> u64 {
-        self.placement.as_ref().map_or(0, |placement| placement.changes + 1)
+        self.placement
+            .as_ref()
+            .map_or(0, |placement| placement.changes + 1)
     }
 
     /// Counts the commands of an entry that this leader accepts.
     #[inline]
     pub(crate) fn count_writes(&mut self, entry: &Entry) {
-        if let Some(Placement { measurements: Some(measurements), .. }) = self.placement.as_deref_mut() {
+        if let Some(Placement {
+            measurements: Some(measurements),
+            ..
+        }) = self.placement.as_deref_mut()
+        {
             measurements.record_writes(entry.proposal.node, entry.count);
         }
     }
 
     /// Follows changes of leadership, and runs a round if it is due.
     pub(crate) fn advance_placement(&mut self) {
-        let Self { placement: Some(placement), cx, .. } = self else { return };
+        let Self {
+            placement: Some(placement),
+            cx,
+            ..
+        } = self
+        else {
+            return;
+        };
         placement.observe_leader(cx);
         if placement.term.is_none() {
             return;
@@ -239,33 +303,74 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     fn run_placement_round(&mut self) {
         let (rank, can_lead) = (self.rank(), self.can_lead());
-        let Self { placement: Some(placement), engine, cx, .. } = self else { return };
+        let Self {
+            placement: Some(placement),
+            engine,
+            cx,
+            ..
+        } = self
+        else {
+            return;
+        };
         let (members, me) = (engine.membership(), cx.identity.node);
         placement.round_at = cx.now + rounds(1, cx);
-        placement.commits = [placement.commits[1], placement.commits[1].max(cx.engine_status.commit)];
+        placement.commits = [
+            placement.commits[1],
+            placement.commits[1].max(cx.engine_status.commit),
+        ];
         placement.newest_write = self.effects.newest_write();
-        placement.reporters.retain(|node, _| members.contains(*node));
+        placement
+            .reporters
+            .retain(|node, _| members.contains(*node));
         if let Some(measurements) = &mut placement.measurements {
             measurements.begin_round(members, me);
-            let query = ClockMessage::Query { incarnation: cx.identity.incarnation, asked: cx.now };
+            let query = ClockMessage::Query {
+                incarnation: cx.identity.incarnation,
+                asked: cx.now,
+            };
             // A learner is no candidate, so its round trips are measured from the voters only.
-            for node in members.members().filter(|node| *node != me && members.is_voter(me)) {
+            for node in members
+                .members()
+                .filter(|node| *node != me && members.is_voter(me))
+            {
                 cx.send(node, PeerMessage::Clocks(query));
             }
         }
         match placement.term {
             _ if cx.leads() => placement.update_reason(rank, engine, cx),
-            Some(Term { leader, supports_placement: None, .. }) => {
+            Some(Term {
+                leader,
+                supports_placement: None,
+                ..
+            }) => {
                 self.members.versions.send_version(leader, true, cx);
             }
-            Some(Term { leader, generation, supports_placement: Some(true), .. }) => {
-                let round_trips =
-                    placement.measurements.as_ref().map(Measurements::median_round_trips).unwrap_or_default();
-                let (report, last_move) =
-                    (Report { rank, can_lead, round_trips }, placement.status.last_move);
+            Some(Term {
+                leader,
+                generation,
+                supports_placement: Some(true),
+                ..
+            }) => {
+                let round_trips = placement
+                    .measurements
+                    .as_ref()
+                    .map(Measurements::median_round_trips)
+                    .unwrap_or_default();
+                let (report, last_move) = (
+                    Report {
+                        rank,
+                        can_lead,
+                        round_trips,
+                    },
+                    placement.status.last_move,
+                );
                 cx.send(
                     leader,
-                    PeerMessage::Placement(PlacementMessage::Report { generation, report, last_move }),
+                    PeerMessage::Placement(PlacementMessage::Report {
+                        generation,
+                        report,
+                        last_move,
+                    }),
                 );
             }
             _ => {}
@@ -276,25 +381,62 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     pub(crate) fn placement_received(&mut self, from: NodeId, message: PlacementMessage) {
         match message {
-            PlacementMessage::Report { generation, report, last_move } => {
+            PlacementMessage::Report {
+                generation,
+                report,
+                last_move,
+            } => {
                 if E::CAPABILITIES.leadership_transfer && self.cx.leads_in(generation) {
                     self.report_received(from, report, last_move);
                 }
             }
             PlacementMessage::Status { generation, status } => {
-                let Self { placement: Some(placement), cx, .. } = self else { return };
+                let Self {
+                    placement: Some(placement),
+                    cx,
+                    ..
+                } = self
+                else {
+                    return;
+                };
                 placement.observe_leader(cx);
-                if placement.term.is_some_and(|term| (term.generation, term.leader) == (generation, from)) {
-                    status.last_move.into_iter().for_each(|moved| placement.record_move(moved, cx));
-                    placement.set_status(PlacementStatus { reason: status.reason, ..placement.status });
+                if placement
+                    .term
+                    .is_some_and(|term| (term.generation, term.leader) == (generation, from))
+                {
+                    status
+                        .last_move
+                        .into_iter()
+                        .for_each(|moved| placement.record_move(moved, cx));
+                    placement.set_status(PlacementStatus {
+                        reason: status.reason,
+                        ..placement.status
+                    });
                 }
             }
-            PlacementMessage::Transfer { generation, to, reason } => {
-                let Self { placement: Some(placement), cx, .. } = self else { return };
+            PlacementMessage::Transfer {
+                generation,
+                to,
+                reason,
+            } => {
+                let Self {
+                    placement: Some(placement),
+                    cx,
+                    ..
+                } = self
+                else {
+                    return;
+                };
                 // The message may arrive just after the election that it causes.
                 if generation.round.saturating_add(1) >= cx.engine_status.generation.round {
                     let deadline = cx.now + cx.config.election_timeout_max;
-                    placement.transfer = Some(Transfer { generation, from, to, reason, deadline });
+                    placement.transfer = Some(Transfer {
+                        generation,
+                        from,
+                        to,
+                        reason,
+                        deadline,
+                    });
                 }
             }
         }
@@ -302,7 +444,15 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Returns whether this member would keep leadership, and its disk and its state machine have completed the work of the last round.
     fn can_lead(&self) -> bool {
-        let Self { placement: Some(placement), log, cx, .. } = self else { return false };
+        let Self {
+            placement: Some(placement),
+            log,
+            cx,
+            ..
+        } = self
+        else {
+            return false;
+        };
         // A match index does not prove that the disk works: in Multi-Paxos it includes the chosen entries that a member holds in memory.
         let is_disk_stalled =
             log.writes.is_writing() && cx.now.since(log.last_disk_progress) >= rounds(1, cx) / 2;

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use consensus_api::internal::DedupTable;
 use consensus_api::mutation::mutated;
-use consensus_api::{Entry, EntryKind, Generation, LogTime, Membership, NodeId, ProposalId, SessionOp};
+use consensus_api::{
+    Entry, EntryKind, Generation, LogTime, Membership, NodeId, ProposalId, SessionOp,
+};
 
 use crate::legacy::agreement::Agreement;
 use crate::message::digest;
@@ -29,7 +31,8 @@ pub(crate) struct Forwarding {
 impl Forwarding {
     /// Marks `node` as reachable. Some transports report only lost connections, so any message from the node counts.
     pub(crate) fn set_reachable(&mut self, node: NodeId) {
-        self.unreachable_leader.take_if(|unreachable_leader| *unreachable_leader == node);
+        self.unreachable_leader
+            .take_if(|unreachable_leader| *unreachable_leader == node);
     }
 
     /// Marks `node` as unreachable. If it is the leader, proposals stay queued.
@@ -41,7 +44,9 @@ impl Forwarding {
 
     /// Returns the leader, if it is known and reachable.
     pub(crate) fn leader(&self, cx: &Context) -> Option<NodeId> {
-        cx.engine_status.leader.filter(|leader| self.unreachable_leader != Some(*leader))
+        cx.engine_status
+            .leader
+            .filter(|leader| self.unreachable_leader != Some(*leader))
     }
 
     /// Starts the backoff after a rejection. This node may learn the new leader meanwhile.
@@ -71,7 +76,9 @@ impl Forwarding {
 
     /// Records a forwarded proposal, and returns whether it is new. A frame may be duplicated, and each sequence number counts once.
     pub(crate) fn is_new(&mut self, proposal: ProposalId, members: &Membership) -> bool {
-        let newest = self.newest.get_or_default(proposal.node, proposal.incarnation, members);
+        let newest = self
+            .newest
+            .get_or_default(proposal.node, proposal.incarnation, members);
         let is_new = proposal.sequence > *newest;
         if is_new {
             *newest = proposal.sequence;
@@ -85,8 +92,19 @@ impl Forwarding {
 
 /// Notifies the sender of a forwarded proposal that this node did not accept it, and never will.
 pub(crate) fn refuse(proposal: ProposalId, reason: ForwardRefusal, cx: &mut Context) {
-    let ProposalId { node, incarnation, sequence } = proposal;
-    cx.send(node, PeerMessage::ForwardRefused { incarnation, sequence, reason });
+    let ProposalId {
+        node,
+        incarnation,
+        sequence,
+    } = proposal;
+    cx.send(
+        node,
+        PeerMessage::ForwardRefused {
+            incarnation,
+            sequence,
+            reason,
+        },
+    );
 }
 
 /// Returns whether `entry` has a kind that peers may propose, and a well-formed body.

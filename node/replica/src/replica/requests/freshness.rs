@@ -21,10 +21,18 @@ const AHEAD_MAX: usize = 64;
 impl Freshness {
     /// Records that a round which began at `started_at` returned the read index `index`.
     pub(crate) fn record_round(&mut self, index: Index, started_at: Time) {
-        while self.ahead.back().is_some_and(|(later, before)| *later >= index && *before <= started_at) {
+        while self
+            .ahead
+            .back()
+            .is_some_and(|(later, before)| *later >= index && *before <= started_at)
+        {
             self.ahead.pop_back();
         }
-        if self.ahead.back().is_some_and(|(_, before)| *before >= started_at) {
+        if self
+            .ahead
+            .back()
+            .is_some_and(|(_, before)| *before >= started_at)
+        {
             return;
         }
         if self.ahead.len() == AHEAD_MAX {

@@ -40,13 +40,18 @@ struct Limit {
 impl Limit {
     fn raise(&mut self, generation: Generation, valid_after: Index) {
         if generation > self.generation {
-            *self = Self { generation, valid_after: Some(valid_after) };
+            *self = Self {
+                generation,
+                valid_after: Some(valid_after),
+            };
         }
     }
 
     /// Returns the generation once, when `next`, the next entry to dispatch, has passed the limit's index.
     fn take_valid(&mut self, next: Index) -> Option<Generation> {
-        self.valid_after.take_if(|upto| next > *upto).map(|_| self.generation)
+        self.valid_after
+            .take_if(|upto| next > *upto)
+            .map(|_| self.generation)
     }
 }
 
@@ -55,7 +60,11 @@ impl<P, R> Requests<P, R> {
         let (timing, deadline) = (config.timing(), config.request_deadline);
         Self {
             proposals: Proposals::new(identity.clone(), deadline, config.entry_bytes_max),
-            reads: Reads::new(deadline, timing.election_timeout_max, timing.election_timeout_min / 2),
+            reads: Reads::new(
+                deadline,
+                timing.election_timeout_max,
+                timing.election_timeout_min / 2,
+            ),
             forwarding: Forwarding::default(),
             aborted: Limit::default(),
             forgotten: Limit::default(),
@@ -106,18 +115,37 @@ impl<P, R> Requests<P, R> {
             // A leader that is transferring leadership rejects proposals until its successor is elected.
             Outcome::Refused(Refusal::NotLeader) => self.retry_later(sequence, cx),
             Outcome::Refused(refusal) => {
-                self.proposals.end(sequence, &Error::Refused { reason: refusal.to_string() });
+                self.proposals.end(
+                    sequence,
+                    &Error::Refused {
+                        reason: refusal.to_string(),
+                    },
+                );
             }
             Outcome::Completed => {} // never reported for a proposal
-            Outcome::Unknown => self.proposals.end(sequence, &Error::OutcomeUnknown { reason: TIMED_OUT }),
+            Outcome::Unknown => self
+                .proposals
+                .end(sequence, &Error::OutcomeUnknown { reason: TIMED_OUT }),
         }
     }
 
     /// Handles the engine's result for a read round. If another node requested the round, sends the result to that node.
-    pub(crate) fn read_ended(&mut self, id: ReadId, index: Result<Index, Refusal>, cx: &mut Context) {
+    pub(crate) fn read_ended(
+        &mut self,
+        id: ReadId,
+        index: Result<Index, Refusal>,
+        cx: &mut Context,
+    ) {
         let index = index.ok();
         if let Some((node, incarnation, id)) = self.reads.end_round(cx.now, id, index) {
-            cx.send(node, PeerMessage::ReadResponse { incarnation, id, index });
+            cx.send(
+                node,
+                PeerMessage::ReadResponse {
+                    incarnation,
+                    id,
+                    index,
+                },
+            );
         }
     }
 
@@ -157,15 +185,26 @@ mod tests {
 
     #[test]
     fn aborted_proposal_is_retried_after_committed_entries_dispatch() {
-        let (cx, [earlier, later]) = (context(2), [1, 2].map(|term| Generation::new(term, NodeId(2))));
+        let (cx, [earlier, later]) = (
+            context(2),
+            [1, 2].map(|term| Generation::new(term, NodeId(2))),
+        );
         let mut requests = Requests::<_, ()>::new(&cx.identity, &cx.config);
-        requests.proposals.push(Time::ZERO, QueuedCommand::Command(Bytes::new()), "ticket");
-        requests.proposals.next_entry(LogTime::ZERO, earlier).unwrap();
+        requests
+            .proposals
+            .push(Time::ZERO, QueuedCommand::Command(Bytes::new()), "ticket");
+        requests
+            .proposals
+            .next_entry(LogTime::ZERO, earlier)
+            .unwrap();
         let mut effects = Effects::<()>::new();
         effects.abort_below(later);
         requests.take_limits(&effects, Index(5));
         requests.mark_dispatched_before(Index(5));
-        assert!(!requests.proposals.may_propose(), "entry 5 may be the proposal");
+        assert!(
+            !requests.proposals.may_propose(),
+            "entry 5 may be the proposal"
+        );
         requests.mark_dispatched_before(Index(6));
         assert!(requests.proposals.may_propose());
     }

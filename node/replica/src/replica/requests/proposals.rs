@@ -154,7 +154,10 @@ impl<P> Proposals<P> {
     /// Returns whether a batch from an earlier generation is in flight. Until its outcome is known, a later proposal could overtake it.
     pub(crate) fn has_earlier_in_flight(&mut self, generation: Generation) -> bool {
         let generations = || self.in_flight.values().map(|pending| pending.generation);
-        debug_assert!(generations().all(|generation| generation >= self.oldest), "`oldest` is a lower bound");
+        debug_assert!(
+            generations().all(|generation| generation >= self.oldest),
+            "`oldest` is a lower bound"
+        );
         if self.oldest < generation {
             self.oldest = generations().min().unwrap_or(generation);
         }
@@ -166,7 +169,9 @@ impl<P> Proposals<P> {
         let mut pending = loop {
             match self.retries.pop_first() {
                 // A later batch took effect while this one waited for its retry.
-                Some(pending) if pending.order < self.newest_applied => self.fail_overtaken(pending),
+                Some(pending) if pending.order < self.newest_applied => {
+                    self.fail_overtaken(pending)
+                }
                 Some(pending) => break pending,
                 None => break self.next_batch()?,
             }
@@ -188,12 +193,24 @@ impl<P> Proposals<P> {
     /// Takes the next batch of client commands. A timer, labels and an agreement precede them, because an engine that takes one entry at
     /// a time may never empty the queue. Another internal proposal is taken only if no client command is queued.
     fn next_batch(&mut self) -> Option<PendingBatch<P>> {
-        let urgent = [InternalProposal::Timer, InternalProposal::Labels, InternalProposal::Agreement];
+        let urgent = [
+            InternalProposal::Timer,
+            InternalProposal::Labels,
+            InternalProposal::Agreement,
+        ];
         let has_urgent = urgent.into_iter().any(|kind| self.has_internal(kind));
-        let commands = if has_urgent { None } else { self.queue.next(self.entry_bytes_max) };
+        let commands = if has_urgent {
+            None
+        } else {
+            self.queue.next(self.entry_bytes_max)
+        };
         let batch = commands.or_else(|| self.next_internal())?;
         self.order += 1;
-        Some(PendingBatch { order: self.order, generation: Generation::ZERO, batch })
+        Some(PendingBatch {
+            order: self.order,
+            generation: Generation::ZERO,
+            batch,
+        })
     }
 
     fn next_internal(&mut self) -> Option<ProposalBatch<P>> {
@@ -212,9 +229,13 @@ impl<P> Proposals<P> {
 
     /// Removes the batch of an entry that is about to be applied. Returns the tickets of its commands.
     pub(crate) fn take(&mut self, proposal: ProposalId) -> Tickets<P> {
-        let own_batch =
-            self.is_own_proposal(proposal).then(|| self.in_flight.remove(proposal.sequence)).flatten();
-        let Some(pending) = own_batch else { return Tickets::new(0, Vec::new()) };
+        let own_batch = self
+            .is_own_proposal(proposal)
+            .then(|| self.in_flight.remove(proposal.sequence))
+            .flatten();
+        let Some(pending) = own_batch else {
+            return Tickets::new(0, Vec::new());
+        };
         self.newest_applied = self.newest_applied.max(pending.order);
         pending.batch.into_tickets()
     }
@@ -236,7 +257,10 @@ impl<P> Proposals<P> {
 
     /// Schedules the retry of all batches from generations below `generation`, which can no longer take effect.
     pub(crate) fn retry_below(&mut self, generation: Generation) {
-        for (_, pending) in self.in_flight.take_where(|pending| pending.generation < generation) {
+        for (_, pending) in self
+            .in_flight
+            .take_where(|pending| pending.generation < generation)
+        {
             self.retry(pending);
         }
     }
@@ -256,7 +280,8 @@ impl<P> Proposals<P> {
                 continue;
             }
             let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason });
-            self.failed.extend(pending.batch.tickets.into_iter().map(unknown));
+            self.failed
+                .extend(pending.batch.tickets.into_iter().map(unknown));
         }
     }
 
@@ -271,21 +296,41 @@ impl<P> Proposals<P> {
     }
 
     fn fail_overtaken(&mut self, pending: PendingBatch<P>) {
-        let error = Error::NoLeader { waited: self.deadline, removed: None };
-        self.failed.extend(pending.batch.tickets.into_iter().map(|ticket| (ticket, error.clone())));
+        let error = Error::NoLeader {
+            waited: self.deadline,
+            removed: None,
+        };
+        self.failed.extend(
+            pending
+                .batch
+                .tickets
+                .into_iter()
+                .map(|ticket| (ticket, error.clone())),
+        );
     }
 
     /// Fails all batches from generations up to `generation` with an unknown outcome, because a snapshot may contain them.
     pub(crate) fn end_covered_by_snapshot(&mut self, generation: Generation) {
-        let covered = self.in_flight.values().filter(|pending| pending.generation <= generation);
-        self.newest_applied = covered.map(|pending| pending.order).fold(self.newest_applied, u64::max);
+        let covered = self
+            .in_flight
+            .values()
+            .filter(|pending| pending.generation <= generation);
+        self.newest_applied = covered
+            .map(|pending| pending.order)
+            .fold(self.newest_applied, u64::max);
         self.end_unknown(|pending| pending.generation <= generation, IN_SNAPSHOT);
     }
 
     /// Fails the entry that has this sequence number with `error`.
     pub(crate) fn end(&mut self, sequence: u64, error: &Error) {
         if let Some(pending) = self.in_flight.remove(sequence) {
-            self.failed.extend(pending.batch.tickets.into_iter().map(|ticket| (ticket, error.clone())));
+            self.failed.extend(
+                pending
+                    .batch
+                    .tickets
+                    .into_iter()
+                    .map(|ticket| (ticket, error.clone())),
+            );
         }
     }
 
@@ -304,15 +349,23 @@ impl<P> Proposals<P> {
     /// Fails all commands whose deadline has passed. Commands in flight have an unknown outcome.
     #[cold]
     pub(crate) fn expire(&mut self, now: Time) {
-        let reason = if self.is_apply_behind { APPLY_BEHIND } else { TIMED_OUT };
+        let reason = if self.is_apply_behind {
+            APPLY_BEHIND
+        } else {
+            TIMED_OUT
+        };
         for pending in self.in_flight.values_mut() {
             let unknown = |ticket| (ticket, Error::OutcomeUnknown { reason });
-            self.failed.extend(pending.batch.take_expired(now).map(unknown));
+            self.failed
+                .extend(pending.batch.take_expired(now).map(unknown));
         }
         self.end_unknown(|pending| pending.batch.deadline <= now, reason);
         self.expire_unproposed(now);
-        let batches =
-            self.in_flight.values().chain(self.retries.values()).map(|pending| pending.batch.deadline);
+        let batches = self
+            .in_flight
+            .values()
+            .chain(self.retries.values())
+            .map(|pending| pending.batch.deadline);
         let deadlines = batches.chain(self.queue.deadline());
         self.next_expiry = deadlines.min().unwrap_or(Time::MAX);
     }
@@ -324,28 +377,46 @@ impl<P> Proposals<P> {
         let error = if self.is_apply_behind {
             Error::Lagging { waited }
         } else {
-            Error::NoLeader { waited, removed: None }
+            Error::NoLeader {
+                waited,
+                removed: None,
+            }
         };
         let mut end = |ticket| self.failed.push((ticket, error.clone()));
-        self.retries.values_mut().for_each(|pending| pending.batch.take_expired(now).for_each(&mut end));
-        let late = self.retries.take_where(|pending| pending.batch.deadline <= now);
-        late.into_iter().for_each(|(_, pending)| pending.batch.tickets.into_iter().for_each(&mut end));
+        self.retries
+            .values_mut()
+            .for_each(|pending| pending.batch.take_expired(now).for_each(&mut end));
+        let late = self
+            .retries
+            .take_where(|pending| pending.batch.deadline <= now);
+        late.into_iter()
+            .for_each(|(_, pending)| pending.batch.tickets.into_iter().for_each(&mut end));
         self.queue.take_expired(now).for_each(end);
     }
 
     /// Fails all commands that are not in flight with `error`. None of them took effect.
     pub(crate) fn fail_queued(&mut self, error: &Error) {
-        let retries = self.retries.take_all().flat_map(|pending| pending.batch.tickets);
-        self.failed.extend(retries.chain(self.queue.take_all()).map(|ticket| (ticket, error.clone())));
+        let retries = self
+            .retries
+            .take_all()
+            .flat_map(|pending| pending.batch.tickets);
+        self.failed.extend(
+            retries
+                .chain(self.queue.take_all())
+                .map(|ticket| (ticket, error.clone())),
+        );
         self.internal.clear();
     }
 
     /// Fails the commands that `is_refused` selects, and the rest of their atomic batches. Commands in flight are not affected.
     pub(crate) fn refuse_where(&mut self, is_refused: impl Fn(&[u8]) -> bool, error: &Error) {
         let mut refused = self.queue.take_where(&is_refused);
-        self.retries.values_mut().for_each(|pending| refused.extend(pending.batch.take_where(&is_refused)));
+        self.retries
+            .values_mut()
+            .for_each(|pending| refused.extend(pending.batch.take_where(&is_refused)));
         self.retries.take_where(|pending| pending.batch.is_empty());
-        self.failed.extend(refused.into_iter().map(|ticket| (ticket, error.clone())));
+        self.failed
+            .extend(refused.into_iter().map(|ticket| (ticket, error.clone())));
     }
 
     /// Fails all batches in flight with an unknown outcome.

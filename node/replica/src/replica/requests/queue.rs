@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use consensus_api::mutation::mutated;
-use consensus_api::{Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, SessionOp, Time};
+use consensus_api::{
+    Commands, Entry, EntryKind, LogTime, ProposalId, RecordError, SessionOp, Time,
+};
 
 use crate::replica::outputs::Tickets;
 
@@ -16,14 +18,16 @@ const DEADLINE_GRANULARITY: Duration = Duration::from_millis(1);
 
 /// Returns the client commands in an entry of `kind`, without their `SessionOp` prefixes.
 pub(crate) fn client_commands(kind: EntryKind, commands: Commands) -> impl Iterator<Item = Bytes> {
-    commands.filter(move |_| kind.has_commands()).filter_map(move |command| {
-        let mut command = command.ok()?;
-        if kind == EntryKind::Sessions {
-            let op = SessionOp::decode(&mut command).ok()?;
-            return matches!(op, SessionOp::Command { .. }).then_some(command);
-        }
-        Some(command)
-    })
+    commands
+        .filter(move |_| kind.has_commands())
+        .filter_map(move |command| {
+            let mut command = command.ok()?;
+            if kind == EntryKind::Sessions {
+                let op = SessionOp::decode(&mut command).ok()?;
+                return matches!(op, SessionOp::Command { .. }).then_some(command);
+            }
+            Some(command)
+        })
 }
 
 /// Commands in the order of their arrival.
@@ -77,16 +81,37 @@ struct Position {
 }
 
 impl<P> ProposalBatch<P> {
-    pub(crate) fn new(kind: EntryKind, count: u32, body: Bytes, tickets: Vec<P>, deadline: Time) -> Self {
+    pub(crate) fn new(
+        kind: EntryKind,
+        count: u32,
+        body: Bytes,
+        tickets: Vec<P>,
+        deadline: Time,
+    ) -> Self {
         let (later_deadlines, expired) = (VecDeque::new(), Position::default());
-        Self { kind, count, body, tickets, deadline, later_deadlines, expired, omitted: 0 }
+        Self {
+            kind,
+            count,
+            body,
+            tickets,
+            deadline,
+            later_deadlines,
+            expired,
+            omitted: 0,
+        }
     }
 
     /// Returns an entry with the commands that have not timed out.
     pub(crate) fn propose(&mut self, proposal: ProposalId, wall: LogTime) -> Entry {
         self.omitted = self.expired.count;
         let body = self.body.slice(self.expired.bytes..);
-        Entry::new(self.kind, self.count - self.expired.count, proposal, wall, body)
+        Entry::new(
+            self.kind,
+            self.count - self.expired.count,
+            proposal,
+            wall,
+            body,
+        )
     }
 
     /// Removes the tickets whose deadline has passed, except for those with the last deadline. When that passes, the whole batch times out.
@@ -107,17 +132,34 @@ impl<P> ProposalBatch<P> {
             return Vec::new();
         }
         let rest = Self::new(self.kind, 0, Bytes::new(), Vec::new(), self.deadline);
-        let Self { kind, count, body, tickets, later_deadlines, expired, .. } = std::mem::replace(self, rest);
+        let Self {
+            kind,
+            count,
+            body,
+            tickets,
+            later_deadlines,
+            expired,
+            ..
+        } = std::mem::replace(self, rest);
         let count = count - expired.count;
         if kind != EntryKind::Commands || count as usize != tickets.len() {
             return tickets;
         }
         let commands = Commands::new(count, body.slice(expired.bytes..)).filter_map(Result::ok);
-        let (mut body, mut taken, mut later_deadlines) =
-            (BytesMut::new(), Vec::new(), later_deadlines.into_iter().peekable());
+        let (mut body, mut taken, mut later_deadlines) = (
+            BytesMut::new(),
+            Vec::new(),
+            later_deadlines.into_iter().peekable(),
+        );
         for (at, (ticket, command)) in (expired.tickets..).zip(tickets.into_iter().zip(commands)) {
-            let position = Position { tickets: self.tickets.len(), count: self.count, bytes: body.len() };
-            while let Some((_, deadline)) = later_deadlines.next_if(|(position, _)| position.tickets == at) {
+            let position = Position {
+                tickets: self.tickets.len(),
+                count: self.count,
+                bytes: body.len(),
+            };
+            while let Some((_, deadline)) =
+                later_deadlines.next_if(|(position, _)| position.tickets == at)
+            {
                 self.later_deadlines.push_back((position, deadline));
             }
             if selects(&command) || Commands::push(&mut body, &command).is_err() {
@@ -173,7 +215,9 @@ impl QueuedCommand {
     fn has(&self, selects: impl Fn(&[u8]) -> bool) -> bool {
         match self {
             Self::Command(command) => selects(command),
-            Self::InSession(op, command) => matches!(**op, SessionOp::Command { .. }) && selects(command),
+            Self::InSession(op, command) => {
+                matches!(**op, SessionOp::Command { .. }) && selects(command)
+            }
             Self::Batch(count, body) => {
                 client_commands(EntryKind::Commands, Commands::new(*count, body.clone()))
                     .any(|command| selects(&command))
@@ -196,11 +240,17 @@ impl QueuedCommand {
 
 impl<P> Queue<P> {
     pub(crate) fn new() -> Self {
-        Self { queued: VecDeque::new() }
+        Self {
+            queued: VecDeque::new(),
+        }
     }
 
     pub(crate) fn push(&mut self, request: QueuedCommand, ticket: P, deadline: Time) {
-        let queued = Queued { request, ticket, deadline };
+        let queued = Queued {
+            request,
+            ticket,
+            deadline,
+        };
         if mutated("node/last-in-first-out") {
             self.queued.push_front(queued);
         } else {
@@ -220,16 +270,28 @@ impl<P> Queue<P> {
         let first = self.queued.front()?;
         let (deadline, kind) = (first.deadline, first.request.kind());
         let (commands, bytes) = self.fitting(kind, bytes_max);
-        let session_op_bytes = if kind == EntryKind::Sessions { commands * SessionOp::BYTES_MAX } else { 0 };
+        let session_op_bytes = if kind == EntryKind::Sessions {
+            commands * SessionOp::BYTES_MAX
+        } else {
+            0
+        };
         let mut body = BytesMut::with_capacity(bytes + session_op_bytes);
         let (mut count, mut tickets) = (0, Vec::with_capacity(commands));
         let (mut latest, mut later_deadlines) = (deadline, VecDeque::new());
-        while let Some(next) = self.queued.front().filter(|next| next.request.kind() == kind) {
+        while let Some(next) = self
+            .queued
+            .front()
+            .filter(|next| next.request.kind() == kind)
+        {
             let is_full = body.len() + next.request.bytes() > bytes_max;
             if is_full && !tickets.is_empty() {
                 break;
             }
-            let position = Position { tickets: tickets.len(), count, bytes: body.len() };
+            let position = Position {
+                tickets: tickets.len(),
+                count,
+                bytes: body.len(),
+            };
             // The handle has checked the size of every command, so an error only ends the batch.
             if next.request.put(&mut body).is_err() {
                 break;
@@ -242,13 +304,20 @@ impl<P> Queue<P> {
             tickets.extend(self.queued.pop_front().map(|queued| queued.ticket));
         }
         let body = body.freeze();
-        Some(ProposalBatch { later_deadlines, ..ProposalBatch::new(kind, count, body, tickets, deadline) })
+        Some(ProposalBatch {
+            later_deadlines,
+            ..ProposalBatch::new(kind, count, body, tickets, deadline)
+        })
     }
 
     /// Returns the number and the bytes of the queued commands that fit into an entry of `kind`. The bytes exclude session operations.
     fn fitting(&self, kind: EntryKind, bytes_max: usize) -> (usize, usize) {
         let (mut commands, mut bytes) = (0, 0);
-        for next in self.queued.iter().take_while(|next| next.request.kind() == kind) {
+        for next in self
+            .queued
+            .iter()
+            .take_while(|next| next.request.kind() == kind)
+        {
             let with_next = bytes + next.request.bytes();
             if with_next > bytes_max && commands > 0 {
                 break;
@@ -264,8 +333,18 @@ impl<P> Queue<P> {
             QueuedCommand::Batch(count, body) if self.queued.len() == 1 => (*count, body.clone()),
             _ => return None,
         };
-        let Queued { request, ticket, deadline } = self.queued.pop_front()?;
-        Some(ProposalBatch::new(request.kind(), count, body, vec![ticket], deadline))
+        let Queued {
+            request,
+            ticket,
+            deadline,
+        } = self.queued.pop_front()?;
+        Some(ProposalBatch::new(
+            request.kind(),
+            count,
+            body,
+            vec![ticket],
+            deadline,
+        ))
     }
 
     /// Removes the commands whose deadline has passed. All commands have the same timeout, so the queue is sorted by deadline.
@@ -291,7 +370,11 @@ impl<P> Queue<P> {
         for _ in 0..self.queued.len() {
             match self.queued.pop_front() {
                 Some(queued) if queued.request.has(&selects) => taken.push(queued.ticket),
-                Some(Queued { request, ticket, deadline }) => self.push(request, ticket, deadline),
+                Some(Queued {
+                    request,
+                    ticket,
+                    deadline,
+                }) => self.push(request, ticket, deadline),
                 None => break,
             }
         }
@@ -323,7 +406,9 @@ mod tests {
             queue.push(request, ticket, Time::ZERO);
         }
         let batches = std::iter::from_fn(|| queue.next(bytes_max));
-        let batches = batches.map(|it| (it.count, it.body.len(), it.tickets)).collect();
+        let batches = batches
+            .map(|it| (it.count, it.body.len(), it.tickets))
+            .collect();
         assert!(queue.is_empty());
         batches
     }
@@ -333,18 +418,26 @@ mod tests {
         let queued = vec![command(6), batch(2, 6), batch(3, 6), command(6)];
         assert_eq!(batches(1000, queued), [(7, 70, vec![0, 1, 2, 3])]);
         let queued = vec![command(6), batch(2, 6), batch(3, 6), command(6)];
-        assert_eq!(batches(40, queued), [(3, 30, vec![0, 1]), (4, 40, vec![2, 3])]);
+        assert_eq!(
+            batches(40, queued),
+            [(3, 30, vec![0, 1]), (4, 40, vec![2, 3])]
+        );
     }
 
     #[test]
     fn next_lone_batch_is_not_copied() {
         let alone = batch(2, 6);
-        let QueuedCommand::Batch(_, body) = &alone else { panic!("expected a batch") };
+        let QueuedCommand::Batch(_, body) = &alone else {
+            panic!("expected a batch")
+        };
         let (bytes, at) = (body.clone(), body.as_ptr());
         let mut queue = Queue::new();
         queue.push(alone, 0, Time::ZERO);
         let proposed = queue.next(5).expect("a command is queued");
-        assert_eq!((proposed.count, &proposed.body, proposed.body.as_ptr()), (2, &bytes, at));
+        assert_eq!(
+            (proposed.count, &proposed.body, proposed.body.as_ptr()),
+            (2, &bytes, at)
+        );
         assert_eq!((proposed.tickets, queue.is_empty()), (vec![0], true));
     }
 
@@ -359,14 +452,24 @@ mod tests {
     #[test]
     fn next_oversized_batch_gets_own_entry() {
         let queued = vec![command(6), batch(5, 6), command(6)];
-        assert_eq!(batches(20, queued), [(1, 10, vec![0]), (5, 50, vec![1]), (1, 10, vec![2])]);
+        assert_eq!(
+            batches(20, queued),
+            [(1, 10, vec![0]), (5, 50, vec![1]), (1, 10, vec![2])]
+        );
     }
 
     #[test]
     fn next_session_request_gets_own_entry() {
         let op = || Box::new(SessionOp::Open { idle_max_ms: 5 });
-        let queued = vec![command(6), QueuedCommand::InSession(op(), Bytes::new()), batch(1, 6)];
-        let tickets: Vec<_> = batches(1000, queued).into_iter().map(|proposed| proposed.2).collect();
+        let queued = vec![
+            command(6),
+            QueuedCommand::InSession(op(), Bytes::new()),
+            batch(1, 6),
+        ];
+        let tickets: Vec<_> = batches(1000, queued)
+            .into_iter()
+            .map(|proposed| proposed.2)
+            .collect();
         assert_eq!(tickets, [[0], [1], [2]]);
     }
 }

@@ -52,7 +52,13 @@ struct QueuedRead<R> {
 #[derive(Debug)]
 enum Round<R> {
     /// A round of this node, sent to the leader of `generation`. A round without reads only refreshes `Freshness`.
-    Local { reads: Vec<QueuedRead<R>>, lease: bool, generation: Generation, asked: Time, retry_at: Time },
+    Local {
+        reads: Vec<QueuedRead<R>>,
+        lease: bool,
+        generation: Generation,
+        asked: Time,
+        retry_at: Time,
+    },
     /// A round that another node has requested.
     Remote(Requester),
 }
@@ -95,7 +101,12 @@ impl<R> Reads<R> {
             }
             _ => self.deadline,
         };
-        let queued = QueuedRead { ticket, asked: now, deadline: now + wait, is_confirmed: false };
+        let queued = QueuedRead {
+            ticket,
+            asked: now,
+            deadline: now + wait,
+            is_confirmed: false,
+        };
         self.next_expiry = self.next_expiry.min(queued.deadline);
         match level {
             ReadLevel::Linearizable | ReadLevel::Stale { .. } => self.queue.push(queued),
@@ -106,12 +117,15 @@ impl<R> Reads<R> {
 
     /// Returns whether a round is in flight that will refresh `freshness`.
     fn is_refreshing(&self) -> bool {
-        self.rounds.values().any(|round| matches!(round, Round::Local { lease: false, .. }))
+        self.rounds
+            .values()
+            .any(|round| matches!(round, Round::Local { lease: false, .. }))
     }
 
     /// Returns whether no read of this node is pending.
     pub(crate) fn is_empty(&self) -> bool {
-        let local = |round: &Round<R>| matches!(round, Round::Local { reads, .. } if !reads.is_empty());
+        let local =
+            |round: &Round<R>| matches!(round, Round::Local { reads, .. } if !reads.is_empty());
         let queued = !self.queue.is_empty() || !self.leased.is_empty();
         !queued && self.by_read_index.is_empty() && !self.rounds.values().any(local)
     }
@@ -125,7 +139,8 @@ impl<R> Reads<R> {
     /// effect.
     #[inline]
     pub(crate) fn has_no_work(&self) -> bool {
-        let has_no_reads = self.queue.is_empty() && self.leased.is_empty() && self.by_read_index.is_empty();
+        let has_no_reads =
+            self.queue.is_empty() && self.leased.is_empty() && self.by_read_index.is_empty();
         has_no_reads
             && self.rounds.is_empty()
             && !self.refresh
@@ -139,15 +154,33 @@ impl<R> Reads<R> {
         if !self.backoff.is_over(now) || (lease && self.leased.is_empty()) {
             return None;
         }
-        let reads = if lease { &mut self.leased } else { &mut self.queue };
+        let reads = if lease {
+            &mut self.leased
+        } else {
+            &mut self.queue
+        };
         let reads = std::mem::take(reads);
         self.refresh &= lease;
         let retry_at = now + self.retry_after;
-        Some((self.insert(Round::Local { reads, lease, generation, asked: now, retry_at }), lease))
+        Some((
+            self.insert(Round::Local {
+                reads,
+                lease,
+                generation,
+                asked: now,
+                retry_at,
+            }),
+            lease,
+        ))
     }
 
     /// Begins a round for another node.
-    pub(crate) fn begin_remote(&mut self, node: NodeId, incarnation: Incarnation, id: ReadId) -> ReadId {
+    pub(crate) fn begin_remote(
+        &mut self,
+        node: NodeId,
+        incarnation: Incarnation,
+        id: ReadId,
+    ) -> ReadId {
         self.insert(Round::Remote((node, incarnation, id)))
     }
 
@@ -160,7 +193,12 @@ impl<R> Reads<R> {
 
     /// Handles the engine's result for a round. `index` is `None` for a rejection. For a remote round, returns the requester, which needs a
     /// response.
-    pub(crate) fn end_round(&mut self, now: Time, id: ReadId, index: Option<Index>) -> Option<Requester> {
+    pub(crate) fn end_round(
+        &mut self,
+        now: Time,
+        id: ReadId,
+        index: Option<Index>,
+    ) -> Option<Requester> {
         match self.rounds.remove(id)? {
             Round::Remote(requester) => Some(requester),
             local @ Round::Local { .. } => {
@@ -172,7 +210,10 @@ impl<R> Reads<R> {
 
     /// Handles the leader's response to a round of this node. `index` is `None` for a rejection.
     pub(crate) fn response_received(&mut self, now: Time, id: ReadId, index: Option<Index>) {
-        if self.rounds.get_mut(id).is_some_and(|round| matches!(round, Round::Local { .. }))
+        if self
+            .rounds
+            .get_mut(id)
+            .is_some_and(|round| matches!(round, Round::Local { .. }))
             && let Some(local) = self.rounds.remove(id)
         {
             self.end_local(now, local, index);
@@ -181,7 +222,15 @@ impl<R> Reads<R> {
 
     /// Completes a local round, whose reads then wait for the state machine. After a rejection, queues the reads again with a backoff.
     fn end_local(&mut self, now: Time, round: Round<R>, index: Option<Index>) {
-        let Round::Local { reads, lease, asked, .. } = round else { return };
+        let Round::Local {
+            reads,
+            lease,
+            asked,
+            ..
+        } = round
+        else {
+            return;
+        };
         let Some(index) = index else {
             self.backoff = RetryTimer::until(now + self.retry_after / 16);
             return self.queue_again(lease, reads);
@@ -190,19 +239,33 @@ impl<R> Reads<R> {
             self.freshness.record_round(index, asked);
         }
         if !reads.is_empty() {
-            let confirmed = reads.into_iter().map(|read| QueuedRead { is_confirmed: true, ..read });
-            self.by_read_index.entry(index).or_default().extend(confirmed);
+            let confirmed = reads.into_iter().map(|read| QueuedRead {
+                is_confirmed: true,
+                ..read
+            });
+            self.by_read_index
+                .entry(index)
+                .or_default()
+                .extend(confirmed);
         }
     }
 
     fn queue_again(&mut self, lease: bool, reads: Vec<QueuedRead<R>>) {
-        if lease { self.leased.extend(reads) } else { self.queue.extend(reads) }
+        if lease {
+            self.leased.extend(reads)
+        } else {
+            self.queue.extend(reads)
+        }
     }
 
     /// Moves the reads whose read index is at most `applied` to `ready`.
     pub(crate) fn take_ready(&mut self, applied: Index, ready: &mut Vec<R>) {
         self.freshness.mark_applied(applied);
-        while let Some(first) = self.by_read_index.first_entry().filter(|first| *first.key() <= applied) {
+        while let Some(first) = self
+            .by_read_index
+            .first_entry()
+            .filter(|first| *first.key() <= applied)
+        {
             ready.extend(first.remove().into_iter().map(|read| read.ticket));
         }
     }
@@ -214,7 +277,11 @@ impl<R> Reads<R> {
             return;
         }
         let stale = |round: &Round<R>| match round {
-            Round::Local { generation: asked, retry_at, .. } => *asked != generation || *retry_at <= now,
+            Round::Local {
+                generation: asked,
+                retry_at,
+                ..
+            } => *asked != generation || *retry_at <= now,
             Round::Remote(_) => false,
         };
         for (_, round) in self.rounds.take_where(stale) {
@@ -232,7 +299,11 @@ impl<R> Reads<R> {
         });
         let queued = !self.queue.is_empty() || !self.leased.is_empty();
         let backoff_end = queued.then(|| self.backoff.ends_at());
-        retry.chain(backoff_end).min().unwrap_or(Time::MAX).min(self.next_expiry)
+        retry
+            .chain(backoff_end)
+            .min()
+            .unwrap_or(Time::MAX)
+            .min(self.next_expiry)
     }
 
     /// Fails the reads whose deadline has passed. `commit` is this node's commit index.
@@ -251,22 +322,32 @@ impl<R> Reads<R> {
                     if is_lagging {
                         Error::Lagging { waited }
                     } else {
-                        Error::NoLeader { waited, removed: None }
+                        Error::NoLeader {
+                            waited,
+                            removed: None,
+                        }
                     },
                 )
             }));
-            next = reads.iter().map(|read| read.deadline).min().map_or(next, |first| next.min(first));
+            next = reads
+                .iter()
+                .map(|read| read.deadline)
+                .min()
+                .map_or(next, |first| next.min(first));
         };
         fail_expired(&mut self.queue, false);
         fail_expired(&mut self.leased, false);
-        self.by_read_index.iter_mut().for_each(|(index, reads)| fail_expired(reads, *index <= commit));
+        self.by_read_index
+            .iter_mut()
+            .for_each(|(index, reads)| fail_expired(reads, *index <= commit));
         for round in self.rounds.values_mut() {
             if let Round::Local { reads, .. } = round {
                 fail_expired(reads, false);
             }
         }
         self.by_read_index.retain(|_, reads| !reads.is_empty());
-        self.rounds.take_where(|round| matches!(round, Round::Local { reads, .. } if reads.is_empty()));
+        self.rounds
+            .take_where(|round| matches!(round, Round::Local { reads, .. } if reads.is_empty()));
         self.next_expiry = next;
     }
 
@@ -276,10 +357,13 @@ impl<R> Reads<R> {
             Round::Local { reads, .. } => reads,
             Round::Remote(_) => Vec::new(),
         });
-        let by_read_index = std::mem::take(&mut self.by_read_index).into_values().flatten();
+        let by_read_index = std::mem::take(&mut self.by_read_index)
+            .into_values()
+            .flatten();
         let queued = self.queue.drain(..).chain(self.leased.drain(..));
         let reads = queued.chain(by_read_index).chain(rounds);
-        self.failed.extend(reads.map(|read| (read.ticket, error.clone())));
+        self.failed
+            .extend(reads.map(|read| (read.ticket, error.clone())));
     }
 }
 
@@ -295,7 +379,12 @@ mod tests {
         let second = Duration::from_secs(1);
         let mut reads = Reads::new(second * 5, second, second);
         for ticket in tickets {
-            reads.push(Time::ZERO, ReadLevel::Linearizable, *ticket, &mut Vec::new());
+            reads.push(
+                Time::ZERO,
+                ReadLevel::Linearizable,
+                *ticket,
+                &mut Vec::new(),
+            );
         }
         let (round, _) = reads.begin(Time::ZERO, FIRST).unwrap();
         (reads, round)
@@ -304,7 +393,11 @@ mod tests {
     #[test]
     fn queued_reads_share_round_and_wait_for_apply() {
         let ((mut reads, round), mut ready) = (with_round(&["a", "b"]), Vec::new());
-        assert_eq!(reads.begin(Time::ZERO, FIRST), None, "the round covers both reads");
+        assert_eq!(
+            reads.begin(Time::ZERO, FIRST),
+            None,
+            "the round covers both reads"
+        );
         assert_eq!(reads.end_round(Time::ZERO, round, Some(Index(3))), None);
         reads.take_ready(Index(2), &mut ready);
         assert!(ready.is_empty() && !reads.is_empty());
@@ -315,7 +408,11 @@ mod tests {
 
     #[test]
     fn read_without_deadline_counts_as_work() {
-        for level in [ReadLevel::Linearizable, ReadLevel::Lease, ReadLevel::AtLeast(Index(1))] {
+        for level in [
+            ReadLevel::Linearizable,
+            ReadLevel::Lease,
+            ReadLevel::AtLeast(Index(1)),
+        ] {
             let mut reads = Reads::new(Duration::MAX, Duration::MAX, Duration::MAX);
             assert!(reads.has_no_work());
             reads.push(Time::ZERO, level, "a", &mut Vec::new());
@@ -327,11 +424,28 @@ mod tests {
     fn round_after_leader_change_is_retried() {
         let (mut reads, lost) = with_round(&["a"]);
         reads.retry_stale_rounds(Time::ZERO, FIRST);
-        assert_eq!(reads.begin(Time::ZERO, FIRST), None, "a response may arrive");
+        assert_eq!(
+            reads.begin(Time::ZERO, FIRST),
+            None,
+            "a response may arrive"
+        );
         reads.retry_stale_rounds(Time::ZERO, SECOND);
-        assert!(reads.begin(Time::ZERO, SECOND).is_some_and(|(round, _)| round != lost));
+        assert!(
+            reads
+                .begin(Time::ZERO, SECOND)
+                .is_some_and(|(round, _)| round != lost)
+        );
         reads.expire(Time::ZERO + Duration::from_secs(5), Index::ZERO);
         let waited = Duration::from_secs(5);
-        assert_eq!(reads.failed, [("a", Error::NoLeader { waited, removed: None })]);
+        assert_eq!(
+            reads.failed,
+            [(
+                "a",
+                Error::NoLeader {
+                    waited,
+                    removed: None
+                }
+            )]
+        );
     }
 }

@@ -14,7 +14,10 @@ pub(crate) struct WaitingList<K, V> {
 
 impl<K: Ord + Copy, V> WaitingList<K, V> {
     pub(crate) const fn new() -> Self {
-        Self { first: None, others: BTreeMap::new() }
+        Self {
+            first: None,
+            others: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
@@ -22,7 +25,8 @@ impl<K: Ord + Copy, V> WaitingList<K, V> {
         if self.is_empty() {
             self.first = Some((key, value));
         } else {
-            self.others.extend(self.first.take_if(|(first, _)| *first > key));
+            self.others
+                .extend(self.first.take_if(|(first, _)| *first > key));
             self.others.insert(key, value);
         }
     }
@@ -42,11 +46,17 @@ impl<K: Ord + Copy, V> WaitingList<K, V> {
     }
 
     pub(crate) fn pop_first(&mut self) -> Option<V> {
-        self.first.take().or_else(|| self.others.pop_first()).map(|(_, value)| value)
+        self.first
+            .take()
+            .or_else(|| self.others.pop_first())
+            .map(|(_, value)| value)
     }
 
     pub(crate) fn last(&self) -> Option<&V> {
-        self.others.values().next_back().or(self.first.as_ref().map(|(_, value)| value))
+        self.others
+            .values()
+            .next_back()
+            .or(self.first.as_ref().map(|(_, value)| value))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -54,23 +64,43 @@ impl<K: Ord + Copy, V> WaitingList<K, V> {
     }
 
     pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
-        self.first.iter().map(|(_, value)| value).chain(self.others.values())
+        self.first
+            .iter()
+            .map(|(_, value)| value)
+            .chain(self.others.values())
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
-        self.first.iter_mut().map(|(_, value)| value).chain(self.others.values_mut())
+        self.first
+            .iter_mut()
+            .map(|(_, value)| value)
+            .chain(self.others.values_mut())
     }
 
     /// Removes and returns the items that `selects` matches, in key order.
     pub(crate) fn take_where(&mut self, selects: impl Fn(&V) -> bool) -> Vec<(K, V)> {
         let first = self.first.take_if(|(_, value)| selects(value));
-        let keys: Vec<K> =
-            self.others.iter().filter(|(_, value)| selects(value)).map(|(key, _)| *key).collect();
-        first.into_iter().chain(keys.into_iter().filter_map(|key| self.others.remove_entry(&key))).collect()
+        let keys: Vec<K> = self
+            .others
+            .iter()
+            .filter(|(_, value)| selects(value))
+            .map(|(key, _)| *key)
+            .collect();
+        first
+            .into_iter()
+            .chain(
+                keys.into_iter()
+                    .filter_map(|key| self.others.remove_entry(&key)),
+            )
+            .collect()
     }
 
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = V> + use<K, V> {
-        self.first.take().into_iter().chain(std::mem::take(&mut self.others)).map(|(_, value)| value)
+        self.first
+            .take()
+            .into_iter()
+            .chain(std::mem::take(&mut self.others))
+            .map(|(_, value)| value)
     }
 }
 
@@ -97,7 +127,10 @@ mod tests {
                 _ => assert_eq!(list.get_mut(key), model.get_mut(&key)),
             }
             assert!(list.values().eq(model.values()) && list.values_mut().eq(model.values_mut()));
-            assert_eq!((list.last(), list.is_empty()), (model.values().next_back(), model.is_empty()));
+            assert_eq!(
+                (list.last(), list.is_empty()),
+                (model.values().next_back(), model.is_empty())
+            );
         }
     }
 }

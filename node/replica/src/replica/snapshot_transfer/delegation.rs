@@ -33,7 +33,10 @@ struct Delegated {
 
 impl Delegations {
     pub(crate) const fn new(timeout: Duration) -> Self {
-        Self { timeout, delegated: BTreeMap::new() }
+        Self {
+            timeout,
+            delegated: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -41,7 +44,11 @@ impl Delegations {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        self.delegated.values().map(|delegated| delegated.until).min().unwrap_or(Time::MAX)
+        self.delegated
+            .values()
+            .map(|delegated| delegated.until)
+            .min()
+            .unwrap_or(Time::MAX)
     }
 
     /// Returns whether a transfer to the member `to` is delegated.
@@ -61,7 +68,11 @@ impl Delegations {
 
     /// Returns the lowest index that a receiver may need after a delegated snapshot.
     pub(crate) fn needed(&self) -> Index {
-        self.delegated.values().map(|delegated| delegated.least.next()).min().unwrap_or(NO_INDEX)
+        self.delegated
+            .values()
+            .map(|delegated| delegated.least.next())
+            .min()
+            .unwrap_or(NO_INDEX)
     }
 
     /// Returns the deadline for a follower's next progress report.
@@ -74,34 +85,52 @@ impl Delegations {
 
     /// Returns the number of transfers that are delegated to the follower `follower`.
     pub(crate) fn load(&self, follower: NodeId) -> usize {
-        self.delegated.values().filter(|delegated| delegated.by == follower).count()
+        self.delegated
+            .values()
+            .filter(|delegated| delegated.by == follower)
+            .count()
     }
 
     /// Extends the deadline after a progress report from `by`.
     pub(crate) fn record_progress(&mut self, now: Time, to: NodeId, by: NodeId) {
         let until = self.report_deadline(now);
-        if let Some(delegated) = self.delegated.get_mut(&to).filter(|delegated| delegated.by == by) {
+        if let Some(delegated) = self
+            .delegated
+            .get_mut(&to)
+            .filter(|delegated| delegated.by == by)
+        {
             delegated.until = until;
         }
     }
 
     /// Ends the delegation of the transfer to `to`, if it is delegated to `by`. Returns whether it was.
     pub(crate) fn end(&mut self, to: NodeId, by: NodeId) -> bool {
-        let mut is_its_part = self.delegated.get(&to).is_some_and(|delegated| delegated.by == by);
+        let mut is_its_part = self
+            .delegated
+            .get(&to)
+            .is_some_and(|delegated| delegated.by == by);
         is_its_part |= mutated("node/relay-ended-by-another");
         is_its_part && self.delegated.remove(&to).is_some()
     }
 
     /// Ends a delegation whose progress report is overdue, and returns its receiver.
     pub(crate) fn take_overdue(&mut self, now: Time) -> Option<NodeId> {
-        let to = self.delegated.iter().find(|(_, delegated)| delegated.until <= now).map(|(to, _)| *to)?;
+        let to = self
+            .delegated
+            .iter()
+            .find(|(_, delegated)| delegated.until <= now)
+            .map(|(to, _)| *to)?;
         self.delegated.remove(&to);
         Some(to)
     }
 
     /// Returns the receivers of the transfers that are delegated to `by`.
     pub(crate) fn receivers_of(&self, by: NodeId) -> Vec<NodeId> {
-        self.delegated.iter().filter(|(_, delegated)| delegated.by == by).map(|(to, _)| *to).collect()
+        self.delegated
+            .iter()
+            .filter(|(_, delegated)| delegated.by == by)
+            .map(|(to, _)| *to)
+            .collect()
     }
 }
 
@@ -129,8 +158,15 @@ mod tests {
             "the follower has reported progress"
         );
         assert_eq!(delegations.next_deadline(), later + TIMEOUT);
-        assert_eq!(delegations.take_overdue(later + TIMEOUT), Some(PEER), "now the leader sends");
-        assert_eq!((delegations.next_deadline(), delegations.load(FOLLOWER)), (Time::MAX, 0));
+        assert_eq!(
+            delegations.take_overdue(later + TIMEOUT),
+            Some(PEER),
+            "now the leader sends"
+        );
+        assert_eq!(
+            (delegations.next_deadline(), delegations.load(FOLLOWER)),
+            (Time::MAX, 0)
+        );
         assert_eq!(
             (delegated().needed(), delegations.needed()),
             (Index(8), NO_INDEX),
@@ -141,7 +177,10 @@ mod tests {
     #[test]
     fn delegation_report_from_other_follower_is_ignored() {
         let mut delegations = delegated();
-        assert!(!delegations.end(PEER, NodeId(4)), "the transfer is delegated to another follower");
+        assert!(
+            !delegations.end(PEER, NodeId(4)),
+            "the transfer is delegated to another follower"
+        );
         delegations.record_progress(Time::ZERO + TIMEOUT / 2, PEER, NodeId(4));
         assert_eq!(
             delegations.next_deadline(),
@@ -149,6 +188,9 @@ mod tests {
             "another follower's report does not extend the deadline"
         );
         assert!(delegations.end(PEER, FOLLOWER));
-        assert!(!delegations.end(PEER, FOLLOWER), "a delegation ends only once");
+        assert!(
+            !delegations.end(PEER, FOLLOWER),
+            "a delegation ends only once"
+        );
     }
 }

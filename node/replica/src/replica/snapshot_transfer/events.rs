@@ -17,8 +17,13 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             return;
         }
         // A transfer in flight from this node continues, even if a former leader delegated it.
-        match self.best_follower(to).filter(|_| !self.transfers.sending.is_sending(to)) {
-            Some(by) => self.transfers.delegate(to, by, self.log.compacted, &mut self.cx),
+        match self
+            .best_follower(to)
+            .filter(|_| !self.transfers.sending.is_sending(to))
+        {
+            Some(by) => self
+                .transfers
+                .delegate(to, by, self.log.compacted, &mut self.cx),
             None => self.transfers.send(to, &mut self.cx),
         }
     }
@@ -37,7 +42,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             is_up_to_date && peer.peer != to && members.contains(peer.peer)
         });
         let load = |follower| self.transfers.delegations.load(follower);
-        let best = candidates.min_by_key(|peer| (load(peer.peer), Reverse(peer.matched), peer.peer));
+        let best =
+            candidates.min_by_key(|peer| (load(peer.peer), Reverse(peer.matched), peer.peer));
         best.map(|peer| peer.peer)
     }
 
@@ -60,13 +66,25 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         match chunk {
             Ok(chunk) => {
                 if self.transfers.sending.record_sent(now, to, &chunk) {
-                    let Chunk { mark, total, offset, bytes } = chunk;
-                    let message = NodeMessage::Chunk { mark, total, offset };
-                    self.cx.send_with(to, &message, Attachment::from(bytes), None);
+                    let Chunk {
+                        mark,
+                        total,
+                        offset,
+                        bytes,
+                    } = chunk;
+                    let message = NodeMessage::Chunk {
+                        mark,
+                        total,
+                        offset,
+                    };
+                    self.cx
+                        .send_with(to, &message, Attachment::from(bytes), None);
                 }
             }
             Err(cause) => {
-                self.cx.warn(format!("node {to} needs a snapshot, which cannot be read: {cause}"));
+                self.cx.warn(format!(
+                    "node {to} needs a snapshot, which cannot be read: {cause}"
+                ));
                 self.end_transfer(to, None);
             }
         }
@@ -81,7 +99,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn snapshot_received(&mut self, now: Time, from: NodeId, mark: SnapshotMark, total: u64) {
         self.cx.now = now;
         let index = mark.index;
-        self.step(Event::SnapshotReceived { from, mark: mark.clone() });
+        self.step(Event::SnapshotReceived {
+            from,
+            mark: mark.clone(),
+        });
         self.end_fetch(mark);
         self.chunk_written(from, index, total);
     }
@@ -117,7 +138,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Reports the end of a transfer to this node's engine. `upto` is the snapshot's index, or `None` after a failure.
     pub(crate) fn snapshot_sent(&mut self, to: NodeId, upto: Option<Index>) {
         if let Some(upto) = upto {
-            self.apply.retention.retain_for(self.cx.now, to, upto.next());
+            self.apply
+                .retention
+                .retain_for(self.cx.now, to, upto.next());
         }
         self.step(Event::SnapshotSent { to, upto });
     }

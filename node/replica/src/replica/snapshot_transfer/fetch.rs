@@ -46,14 +46,20 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     pub fn fetch_state(&mut self, damaged: Index) {
         let least = damaged.max(self.apply.snapshot).next();
         self.apply.queue.await_restore(least);
-        self.transfers.fetch = Some(Box::new(Fetch { least, request_at: Time::ZERO, requests_sent: 0 }));
+        self.transfers.fetch = Some(Box::new(Fetch {
+            least,
+            request_at: Time::ZERO,
+            requests_sent: 0,
+        }));
     }
 
     /// Adds the conditions of a node that waits for its state, and of peers whose disks were rolled back.
     #[doc(hidden)]
     pub fn check_state(&self, findings: &mut Findings) {
         self.report_rollbacks(findings);
-        let Some(fetch) = &self.transfers.fetch else { return };
+        let Some(fetch) = &self.transfers.fetch else {
+            return;
+        };
         let cause = format!(
             "it started with a damaged snapshot or with a database that does not fit its log, and serves no requests until another member \
              has sent it a snapshot of entry {} or later",
@@ -61,38 +67,64 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         );
         let remedy = "keep a majority running, including a member with an intact state; if that member runs an earlier release, run \
                       `quorate snapshot` on it. If no member has an intact state, restore a backup";
-        findings.conditions.push(Condition::error(ProblemKind::DataDamaged, cause, remedy).subject("state"));
+        findings
+            .conditions
+            .push(Condition::error(ProblemKind::DataDamaged, cause, remedy).subject("state"));
     }
 
     /// Requests a snapshot from the next peer, if a request is due.
     #[cold]
     pub(crate) fn request_state(&mut self) {
         let cx = &mut self.cx;
-        let Some(fetch) = self.transfers.fetch.as_mut().filter(|fetch| cx.now >= fetch.request_at) else {
+        let Some(fetch) = self
+            .transfers
+            .fetch
+            .as_mut()
+            .filter(|fetch| cx.now >= fetch.request_at)
+        else {
             return;
         };
         fetch.request_at = cx.now + cx.config.election_timeout_min / 2;
         if self.log.commit < fetch.least {
             // An idle cluster has no entry for the snapshot.
-            self.requests.proposals.push_internal(cx.now, InternalProposal::TimeTick, time_tick());
+            self.requests
+                .proposals
+                .push_internal(cx.now, InternalProposal::TimeTick, time_tick());
         }
         let node = cx.identity.node;
-        let peers: Vec<NodeId> = self.engine.membership().members().filter(|peer| *peer != node).collect();
+        let peers: Vec<NodeId> = self
+            .engine
+            .membership()
+            .members()
+            .filter(|peer| *peer != node)
+            .collect();
         if let Some(position) = (fetch.requests_sent / REQUESTS_PER_PEER).checked_rem(peers.len()) {
             fetch.requests_sent += 1;
-            cx.send(peers[position], PeerMessage::SnapshotDelegated { to: node, least: fetch.least });
+            cx.send(
+                peers[position],
+                PeerMessage::SnapshotDelegated {
+                    to: node,
+                    least: fetch.least,
+                },
+            );
         }
     }
 
     /// Ends the wait if the received snapshot `mark` can be restored. Call it after the engine has seen the snapshot.
     pub(super) fn end_fetch(&mut self, mark: SnapshotMark) {
         let (index, commit) = (mark.index, self.cx.engine_status.commit);
-        let has_ended =
-            self.transfers.fetch.take_if(|fetch| (fetch.least..=commit).contains(&index)).is_some();
+        let has_ended = self
+            .transfers
+            .fetch
+            .take_if(|fetch| (fetch.least..=commit).contains(&index))
+            .is_some();
         // An engine ignores a snapshot of entries that it has committed.
         if has_ended && self.apply.snapshot < index {
             self.install_snapshot(mark.clone());
-            self.step(Event::SnapshotTaken { mark, keep_from: self.log.compacted.next() });
+            self.step(Event::SnapshotTaken {
+                mark,
+                keep_from: self.log.compacted.next(),
+            });
         }
     }
 }

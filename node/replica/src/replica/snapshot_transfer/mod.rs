@@ -53,8 +53,10 @@ impl SnapshotTransfers {
 
     /// Records that all writes up to `seq` are durable.
     pub(crate) fn mark_durable(&mut self, seq: WriteSeq, commit: Index, cx: &mut Context) {
-        if let Some(waiting) =
-            self.origin_write.take_if(|write| write.seq <= seq).and_then(|write| write.waiting)
+        if let Some(waiting) = self
+            .origin_write
+            .take_if(|write| write.seq <= seq)
+            .and_then(|write| write.waiting)
         {
             self.receive(waiting.from, waiting.store, waiting.chunk, commit, cx);
         }
@@ -70,15 +72,28 @@ impl SnapshotTransfers {
         cx: &mut Context,
     ) {
         let (index, total) = (chunk.mark.index, chunk.total);
-        if !self.fetch.as_mut().map_or(index > commit, |fetch| fetch.accept_chunk(index, cx)) {
+        if !self
+            .fetch
+            .as_mut()
+            .map_or(index > commit, |fetch| fetch.accept_chunk(index, cx))
+        {
             // This node already has the entries, or needs a newer snapshot. The acknowledgement ends the transfer.
-            cx.send(from, PeerMessage::ChunkAck { index, offset: total });
+            cx.send(
+                from,
+                PeerMessage::ChunkAck {
+                    index,
+                    offset: total,
+                },
+            );
         } else if chunk.bytes.is_empty() || chunk.offset >= total {
-            cx.warn(format!("node {from} sent an invalid snapshot chunk; it was dropped"));
+            cx.warn(format!(
+                "node {from} sent an invalid snapshot chunk; it was dropped"
+            ));
         } else if let Some(write) = &mut self.origin_write {
             write.waiting = Some(ChunkWrite { from, store, chunk });
         } else {
-            cx.actions.push(Action::WriteChunk(ChunkWrite { from, store, chunk }));
+            cx.actions
+                .push(Action::WriteChunk(ChunkWrite { from, store, chunk }));
         }
     }
 
@@ -99,18 +114,35 @@ impl SnapshotTransfers {
     /// Asks the follower `by` to send a snapshot that reaches at least index `least` to `to`.
     pub(crate) fn delegate(&mut self, to: NodeId, by: NodeId, least: Index, cx: &mut Context) {
         let node = log_field(cx.identity.node);
-        tracing::debug!(node, to = log_field(to), by = log_field(by), "a follower is to send a snapshot");
+        tracing::debug!(
+            node,
+            to = log_field(to),
+            by = log_field(by),
+            "a follower is to send a snapshot"
+        );
         self.delegations.insert(cx.now, to, by, least);
         cx.send(by, PeerMessage::SnapshotDelegated { to, least });
     }
 
     /// Starts a transfer that `leader` has delegated to this node. Reports a failure instead unless `can_send` is set.
-    pub(crate) fn send_for(&mut self, leader: NodeId, to: NodeId, can_send: bool, cx: &mut Context) {
+    pub(crate) fn send_for(
+        &mut self,
+        leader: NodeId,
+        to: NodeId,
+        can_send: bool,
+        cx: &mut Context,
+    ) {
         // The end of a transfer for this node's own engine is reported only to that engine.
         if can_send && !self.sending.is_sending_itself(to) {
             request_read(self.sending.begin_for(cx.now, to, leader), cx);
         } else {
-            cx.send(leader, PeerMessage::SnapshotProgress { to, progress: TransferProgress::Failed });
+            cx.send(
+                leader,
+                PeerMessage::SnapshotProgress {
+                    to,
+                    progress: TransferProgress::Failed,
+                },
+            );
         }
     }
 
@@ -134,7 +166,11 @@ impl SnapshotTransfers {
     /// Sends the snapshot from this node, because the follower has failed to.
     fn send_instead(&mut self, to: NodeId, cx: &mut Context) {
         let node = log_field(cx.identity.node);
-        tracing::debug!(node, to = log_field(to), "no follower sends the snapshot, so the leader does");
+        tracing::debug!(
+            node,
+            to = log_field(to),
+            "no follower sends the snapshot, so the leader does"
+        );
         self.send(to, cx);
     }
 
@@ -149,7 +185,13 @@ impl SnapshotTransfers {
     /// Sends the progress reports that are due, and takes over the transfers whose followers have timed out.
     pub(crate) fn check_delegations(&mut self, cx: &mut Context) {
         while let Some((leader, to)) = self.sending.progress_report_due(cx.now) {
-            cx.send(leader, PeerMessage::SnapshotProgress { to, progress: TransferProgress::InProgress });
+            cx.send(
+                leader,
+                PeerMessage::SnapshotProgress {
+                    to,
+                    progress: TransferProgress::InProgress,
+                },
+            );
         }
         if !cx.leads() {
             self.delegations.clear();
@@ -170,7 +212,13 @@ impl SnapshotTransfers {
     }
 
     /// Handles the acknowledgement of the snapshot at `index` up to `offset`. Returns whether the transfer is complete.
-    pub(crate) fn handle_ack(&mut self, to: NodeId, index: Index, offset: u64, cx: &mut Context) -> bool {
+    pub(crate) fn handle_ack(
+        &mut self,
+        to: NodeId,
+        index: Index,
+        offset: u64,
+        cx: &mut Context,
+    ) -> bool {
         let is_complete = self.sending.is_complete(to, index, offset);
         if !is_complete {
             request_read(self.sending.handle_ack(cx.now, to, index, offset), cx);
@@ -181,7 +229,9 @@ impl SnapshotTransfers {
     /// Ends the transfer to `to`. `upto` is the snapshot's index, or `None` after a failure. Reports a delegated transfer to its leader.
     /// Returns whether this node's own engine had requested the transfer.
     pub(crate) fn end(&mut self, to: NodeId, upto: Option<Index>, cx: &mut Context) -> bool {
-        let Some(Ended { leader }) = self.sending.end(to, upto) else { return false };
+        let Some(Ended { leader }) = self.sending.end(to, upto) else {
+            return false;
+        };
         if let Some(leader) = leader {
             let progress = upto.map_or(TransferProgress::Failed, TransferProgress::Sent);
             cx.send(leader, PeerMessage::SnapshotProgress { to, progress });
@@ -204,16 +254,27 @@ mod tests {
     #[test]
     fn chunk_before_cluster_id_is_durable_waits() {
         let (mut cx, from, store) = (context(1), NodeId(2), StoreId(2));
-        let mark =
-            SnapshotMark { index: Index(9), generation: Generation::ZERO, membership: Membership::default() };
-        let chunk = Chunk { mark, total: 1, offset: 0, bytes: vec![0].into() };
+        let mark = SnapshotMark {
+            index: Index(9),
+            generation: Generation::ZERO,
+            membership: Membership::default(),
+        };
+        let chunk = Chunk {
+            mark,
+            total: 1,
+            offset: 0,
+            bytes: vec![0].into(),
+        };
         let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
         transfers.await_origin(WriteSeq(2));
         transfers.receive(from, store, chunk.clone(), Index::ZERO, &mut cx);
         transfers.mark_durable(WriteSeq(1), Index::ZERO, &mut cx);
         assert!(cx.actions.is_empty());
         transfers.mark_durable(WriteSeq(2), Index::ZERO, &mut cx);
-        assert_eq!(cx.actions, [Action::WriteChunk(ChunkWrite { from, store, chunk })]);
+        assert_eq!(
+            cx.actions,
+            [Action::WriteChunk(ChunkWrite { from, store, chunk })]
+        );
     }
 
     #[test]
@@ -222,7 +283,17 @@ mod tests {
         let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
         transfers.delegate(to, by, Index(9), &mut cx);
         assert!(cx.actions.is_empty() && transfers.needed() == Index(10));
-        assert_eq!(transfers.handle_progress(by, to, TransferProgress::Failed, &mut cx), None);
-        assert_eq!(cx.actions, [Action::ReadChunk(ChunkRead { to, index: None, offset: 0 })]);
+        assert_eq!(
+            transfers.handle_progress(by, to, TransferProgress::Failed, &mut cx),
+            None
+        );
+        assert_eq!(
+            cx.actions,
+            [Action::ReadChunk(ChunkRead {
+                to,
+                index: None,
+                offset: 0
+            })]
+        );
     }
 }

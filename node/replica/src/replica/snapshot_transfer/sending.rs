@@ -68,7 +68,10 @@ const ABSENCE_FACTOR_MAX: u32 = 8;
 
 impl Transfers {
     pub(crate) fn new(retry_after: Duration) -> Self {
-        Self { retry_after, sending: BTreeMap::new() }
+        Self {
+            retry_after,
+            sending: BTreeMap::new(),
+        }
     }
 
     /// Starts a transfer for this node's own engine, and returns the first chunk to read. If a transfer to `to` is in flight, returns
@@ -83,10 +86,23 @@ impl Transfers {
         let (timeout, sent_at) = (self.retry_after, Time::ZERO);
         let (offset, attempts, retry_at) = (0, 0, Time::MAX);
         let (index, total, lost_since, on_behalf_of) = (None, 0, None, None);
-        let sending =
-            Sending { index, total, offset, attempts, sent_at, timeout, retry_at, lost_since, on_behalf_of };
+        let sending = Sending {
+            index,
+            total,
+            offset,
+            attempts,
+            sent_at,
+            timeout,
+            retry_at,
+            lost_since,
+            on_behalf_of,
+        };
         self.sending.insert(to, sending);
-        Some(ChunkRead { to, index: None, offset: 0 })
+        Some(ChunkRead {
+            to,
+            index: None,
+            offset: 0,
+        })
     }
 
     /// Starts a transfer that `leader` has delegated, and returns the first chunk to read. If a transfer to `to` is in flight, returns
@@ -94,7 +110,10 @@ impl Transfers {
     pub(crate) fn begin_for(&mut self, now: Time, to: NodeId, leader: NodeId) -> Option<ChunkRead> {
         let first = self.begin(to);
         if let Some(sending) = self.sending.get_mut(&to) {
-            sending.on_behalf_of = Some(OnBehalfOf { leader, report_at: now + self.retry_after / 2 });
+            sending.on_behalf_of = Some(OnBehalfOf {
+                leader,
+                report_at: now + self.retry_after / 2,
+            });
         }
         first
     }
@@ -104,7 +123,10 @@ impl Transfers {
     pub(crate) fn progress_report_due(&mut self, now: Time) -> Option<(NodeId, NodeId)> {
         let interval = self.retry_after / 2;
         self.sending.iter_mut().find_map(|(to, sending)| {
-            let due = sending.on_behalf_of.as_mut().filter(|it| it.report_at <= now)?;
+            let due = sending
+                .on_behalf_of
+                .as_mut()
+                .filter(|it| it.report_at <= now)?;
             due.report_at = now + interval;
             (sending.attempts < UNACKNOWLEDGED_MAX).then_some((due.leader, *to))
         })
@@ -112,7 +134,9 @@ impl Transfers {
 
     /// Returns whether a transfer to `to` is in flight for this node's own engine.
     pub(crate) fn is_sending_itself(&self, to: NodeId) -> bool {
-        self.sending.get(&to).is_some_and(|sending| sending.on_behalf_of.is_none())
+        self.sending
+            .get(&to)
+            .is_some_and(|sending| sending.on_behalf_of.is_none())
     }
 
     pub(crate) fn is_sending(&self, to: NodeId) -> bool {
@@ -121,7 +145,9 @@ impl Transfers {
 
     /// Records that a chunk was read and is being sent. Returns `false` if the chunk is no longer needed.
     pub(crate) fn record_sent(&mut self, now: Time, to: NodeId, chunk: &Chunk) -> bool {
-        let Some(sending) = self.sending.get_mut(&to) else { return false };
+        let Some(sending) = self.sending.get_mut(&to) else {
+            return false;
+        };
         let index = chunk.mark.index;
         if sending.offset != chunk.offset || sending.index.is_some_and(|known| known != index) {
             return false;
@@ -148,26 +174,41 @@ impl Transfers {
         index: Index,
         offset: u64,
     ) -> Option<ChunkRead> {
-        let sending = self.sending.get_mut(&to).filter(|sending| sending.index == Some(index))?;
+        let sending = self
+            .sending
+            .get_mut(&to)
+            .filter(|sending| sending.index == Some(index))?;
         if sending.retry_at == Time::MAX || offset == sending.offset {
             return None;
         }
         // Measure only chunks that were sent once, because otherwise it is unknown which copy was acknowledged (Karn and Partridge 1987).
         if sending.attempts == 0 {
             let measured = now.since(sending.sent_at) * 2;
-            sending.timeout = measured.clamp(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
+            sending.timeout =
+                measured.clamp(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
         }
-        sending.attempts = if offset > sending.offset { 0 } else { sending.attempts + 1 };
+        sending.attempts = if offset > sending.offset {
+            0
+        } else {
+            sending.attempts + 1
+        };
         sending.offset = offset;
         sending.retry_at = Time::MAX;
         // Some transports report only lost connections, so an acknowledgement marks the peer as reachable.
         sending.lost_since = None;
-        Some(ChunkRead { to, index: sending.index, offset })
+        Some(ChunkRead {
+            to,
+            index: sending.index,
+            offset,
+        })
     }
 
     /// Ends the transfer to `to`. If `index` is given, it must match the transfer's snapshot.
     pub(crate) fn end(&mut self, to: NodeId, index: Option<Index>) -> Option<Ended> {
-        let sending = self.sending.get(&to).filter(|sending| index.is_none() || sending.index == index)?;
+        let sending = self
+            .sending
+            .get(&to)
+            .filter(|sending| index.is_none() || sending.index == index)?;
         let leader = sending.on_behalf_of.map(|it| it.leader);
         self.sending.remove(&to);
         Some(Ended { leader })
@@ -182,12 +223,16 @@ impl Transfers {
 
     /// Ends all transfers for this node's own engine, because the node has lost leadership.
     pub(crate) fn clear(&mut self) {
-        self.sending.retain(|_, sending| sending.on_behalf_of.is_some());
+        self.sending
+            .retain(|_, sending| sending.on_behalf_of.is_some());
     }
 
     /// Returns the lowest index that a peer will need after its snapshot. A transfer whose first chunk is not read yet needs index 1.
     pub(crate) fn needed(&self) -> Index {
-        let after = self.sending.values().map(|sending| sending.index.unwrap_or_default().next());
+        let after = self
+            .sending
+            .values()
+            .map(|sending| sending.index.unwrap_or_default().next());
         after.min().unwrap_or(NO_INDEX)
     }
 
@@ -196,23 +241,36 @@ impl Transfers {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        let report_at = |sending: &Sending| sending.on_behalf_of.map_or(Time::MAX, |it| it.report_at);
+        let report_at =
+            |sending: &Sending| sending.on_behalf_of.map_or(Time::MAX, |it| it.report_at);
         let fails_at = |sending: &Sending| self.fails_at(sending);
-        let due = self.sending.values().map(|it| it.retry_at.min(report_at(it)).min(fails_at(it)));
+        let due = self
+            .sending
+            .values()
+            .map(|it| it.retry_at.min(report_at(it)).min(fails_at(it)));
         due.min().unwrap_or(Time::MAX)
     }
 
     fn fails_at(&self, sending: &Sending) -> Time {
-        sending.lost_since.map_or(Time::MAX, |since| since + self.retry_after * ABSENCE_FACTOR_MAX)
+        sending.lost_since.map_or(Time::MAX, |since| {
+            since + self.retry_after * ABSENCE_FACTOR_MAX
+        })
     }
 
     /// Returns `Ok` with a chunk that has timed out and must be read again. Returns `Err` with a peer whose transfer must fail, after too
     /// many attempts or too long without a connection.
     pub(crate) fn take_overdue(&mut self, now: Time) -> Option<Result<ChunkRead, NodeId>> {
-        if let Some((to, _)) = self.sending.iter().find(|(_, sending)| self.fails_at(sending) <= now) {
+        if let Some((to, _)) = self
+            .sending
+            .iter()
+            .find(|(_, sending)| self.fails_at(sending) <= now)
+        {
             return Some(Err(*to));
         }
-        let (to, sending) = self.sending.iter_mut().find(|(_, sending)| sending.retry_at <= now)?;
+        let (to, sending) = self
+            .sending
+            .iter_mut()
+            .find(|(_, sending)| sending.retry_at <= now)?;
         sending.attempts += 1;
         if sending.attempts > ATTEMPTS_MAX {
             return Some(Err(*to));
@@ -220,7 +278,11 @@ impl Transfers {
         sending.retry_at = Time::MAX;
         let backoff = Backoff::new(self.retry_after, self.retry_after * TIMEOUT_FACTOR_MAX);
         sending.timeout = backoff.after(sending.timeout);
-        Some(Ok(ChunkRead { to: *to, index: sending.index, offset: sending.offset }))
+        Some(Ok(ChunkRead {
+            to: *to,
+            index: sending.index,
+            offset: sending.offset,
+        }))
     }
 }
 
@@ -237,8 +299,17 @@ mod tests {
 
     fn chunk(offset: u64) -> Chunk {
         let (generation, membership) = (Generation::ZERO, Membership::default());
-        let mark = SnapshotMark { index: Index(9), generation, membership };
-        Chunk { mark, total: TOTAL, offset, bytes: Bytes::from_static(b"x") }
+        let mark = SnapshotMark {
+            index: Index(9),
+            generation,
+            membership,
+        };
+        Chunk {
+            mark,
+            total: TOTAL,
+            offset,
+            bytes: Bytes::from_static(b"x"),
+        }
     }
 
     /// Returns a transfer whose first chunk has been sent.
@@ -287,7 +358,10 @@ mod tests {
     #[test]
     fn slow_lane_resends_few_chunks() {
         let (sent, ended) = send(Duration::from_secs(16));
-        assert!(sent <= TOTAL + 6, "{sent} chunks were sent instead of {TOTAL}");
+        assert!(
+            sent <= TOTAL + 6,
+            "{sent} chunks were sent instead of {TOTAL}"
+        );
         assert!(ended <= Time::ZERO + Duration::from_secs(16 * (TOTAL + 6)));
     }
 
@@ -296,12 +370,20 @@ mod tests {
         let mut transfers = started_transfer();
         for _ in 0..ATTEMPTS_MAX {
             let now = transfers.next_deadline();
-            let again =
-                transfers.take_overdue(now).expect("the chunk is overdue").expect("the chunk is resent");
+            let again = transfers
+                .take_overdue(now)
+                .expect("the chunk is overdue")
+                .expect("the chunk is resent");
             assert!(transfers.record_sent(now, PEER, &chunk(again.offset)));
         }
         let now = transfers.next_deadline();
-        assert_eq!(transfers.take_overdue(now).expect("the chunk is overdue").err(), Some(PEER));
+        assert_eq!(
+            transfers
+                .take_overdue(now)
+                .expect("the chunk is overdue")
+                .err(),
+            Some(PEER)
+        );
         assert!(now < Time::ZERO + RETRY_AFTER * TIMEOUT_FACTOR_MAX * ATTEMPTS_MAX);
     }
 
@@ -327,8 +409,14 @@ mod tests {
     fn acknowledgement_from_unreachable_peer_keeps_transfer() {
         let mut transfers = started_transfer();
         transfers.set_reachable(Time(1), PEER, false);
-        transfers.handle_ack(Time(2), PEER, chunk(0).mark.index, 5).expect("the next chunk");
-        assert_eq!(transfers.next_deadline(), Time::MAX, "the next chunk is being read");
+        transfers
+            .handle_ack(Time(2), PEER, chunk(0).mark.index, 5)
+            .expect("the next chunk");
+        assert_eq!(
+            transfers.next_deadline(),
+            Time::MAX,
+            "the next chunk is being read"
+        );
     }
 
     /// A follower with a delegated transfer is elected. Its own engine now waits for the end of the transfer.
@@ -337,7 +425,10 @@ mod tests {
         let mut transfers = Transfers::new(RETRY_AFTER);
         assert!(transfers.begin_for(Time::ZERO, PEER, NodeId(1)).is_some());
         assert!(!transfers.is_sending_itself(PEER));
-        assert_eq!(transfers.progress_report_due(transfers.next_deadline()), Some((NodeId(1), PEER)));
+        assert_eq!(
+            transfers.progress_report_due(transfers.next_deadline()),
+            Some((NodeId(1), PEER))
+        );
         assert!(transfers.begin(PEER).is_none(), "the transfer is in flight");
         assert!(transfers.is_sending_itself(PEER));
         assert_eq!(transfers.end(PEER, None), Some(Ended { leader: None }));
@@ -346,8 +437,18 @@ mod tests {
     #[test]
     fn restarted_receiver_sets_resume_offset() {
         let mut transfers = started_transfer();
-        assert_eq!(transfers.handle_ack(Time(1), PEER, Index(9), 3).map(|read| read.offset), Some(3));
+        assert_eq!(
+            transfers
+                .handle_ack(Time(1), PEER, Index(9), 3)
+                .map(|read| read.offset),
+            Some(3)
+        );
         assert!(transfers.record_sent(Time(2), PEER, &chunk(3)));
-        assert_eq!(transfers.handle_ack(Time(3), PEER, Index(9), 0).map(|read| read.offset), Some(0));
+        assert_eq!(
+            transfers
+                .handle_ack(Time(3), PEER, Index(9), 0)
+                .map(|read| read.offset),
+            Some(0)
+        );
     }
 }

@@ -13,7 +13,10 @@ const PACKETS_MAX: usize = 60;
 
 impl<E: Engine> Schedule<E> {
     fn any_member(&mut self) -> u64 {
-        self.random.pick(&self.cluster.ids()).copied().unwrap_or_default()
+        self.random
+            .pick(&self.cluster.ids())
+            .copied()
+            .unwrap_or_default()
     }
 
     fn any_up(&mut self) -> Option<u64> {
@@ -24,7 +27,11 @@ impl<E: Engine> Schedule<E> {
     /// Draws the receiver of a request. It is usually the leader, so that the cluster makes progress.
     fn draw_receiver(&mut self) -> Option<u64> {
         let any = self.any_up();
-        if self.random.one_in(4) { any } else { self.cluster.leader().or(any) }
+        if self.random.one_in(4) {
+            any
+        } else {
+            self.cluster.leader().or(any)
+        }
     }
 
     /// Returns true with a probability of `percent` percent.
@@ -68,7 +75,11 @@ impl<E: Engine> Schedule<E> {
             _ => {
                 let (id, peer) = (self.any_member(), NodeId(self.any_member()));
                 let is_lost = self.random.one_in(2);
-                let event = if is_lost { Event::Unreachable(peer) } else { Event::Connected(peer) };
+                let event = if is_lost {
+                    Event::Unreachable(peer)
+                } else {
+                    Event::Connected(peer)
+                };
                 self.cluster.step(id, event);
             }
         }
@@ -81,9 +92,17 @@ impl<E: Engine> Schedule<E> {
             return;
         }
         // Usually delivers the oldest packet, sometimes a random packet, and sometimes keeps a duplicate.
-        let at = if self.random.one_in(3) { self.random.below(count) } else { 0 } as usize;
+        let at = if self.random.one_in(3) {
+            self.random.below(count)
+        } else {
+            0
+        } as usize;
         let again = self.random.one_in(20) && count < PACKETS_MAX as u64;
-        let packet = if again { self.cluster.packets[at].clone() } else { self.cluster.packets.remove(at) };
+        let packet = if again {
+            self.cluster.packets[at].clone()
+        } else {
+            self.cluster.packets.remove(at)
+        };
         if !self.is_lost(&packet) {
             self.cluster.deliver(&packet);
         }
@@ -98,10 +117,20 @@ impl<E: Engine> Schedule<E> {
     }
 
     fn tick(&mut self, id: u64, time: Duration) {
-        let clocks = if self.plan.leases { self.cluster.ids() } else { vec![id] };
-        clocks.into_iter().for_each(|id| self.cluster.advance(id, time));
+        let clocks = if self.plan.leases {
+            self.cluster.ids()
+        } else {
+            vec![id]
+        };
+        clocks
+            .into_iter()
+            .for_each(|id| self.cluster.advance(id, time));
         let member = self.cluster.member(id);
-        if member.engine.as_ref().is_some_and(|engine| engine.deadline() <= member.now) {
+        if member
+            .engine
+            .as_ref()
+            .is_some_and(|engine| engine.deadline() <= member.now)
+        {
             self.cluster.step(id, Event::Tick);
         }
     }
@@ -142,7 +171,8 @@ impl<E: Engine> Schedule<E> {
         self.mark_outcomes_unknown(id);
         self.stats.crashes += u64::from(self.cluster.is_up(id));
         self.cluster.crash(id);
-        self.read_index_bounds.retain(|(member, _), _| *member != id);
+        self.read_index_bounds
+            .retain(|(member, _), _| *member != id);
         if !self.happens(self.plan.odds.stay_down) {
             self.cluster.restart(id);
         }
@@ -150,16 +180,26 @@ impl<E: Engine> Schedule<E> {
 
     /// Marks the member's accepted proposals as unknown. A leaderless engine completes them only while their member remembers them.
     fn mark_outcomes_unknown(&mut self, id: u64) {
-        let member_proposals = self.accepted.keys().filter(|proposal| proposal.node == NodeId(id));
-        self.forgotten.extend(member_proposals.filter(|_| !E::CAPABILITIES.leader));
+        let member_proposals = self
+            .accepted
+            .keys()
+            .filter(|proposal| proposal.node == NodeId(id));
+        self.forgotten
+            .extend(member_proposals.filter(|_| !E::CAPABILITIES.leader));
     }
 
     fn begin_read(&mut self) {
-        let Some(id) = self.draw_receiver() else { return };
+        let Some(id) = self.draw_receiver() else {
+            return;
+        };
         self.reads += 1;
-        self.read_index_bounds.insert((id, self.reads), self.highest_commit());
+        self.read_index_bounds
+            .insert((id, self.reads), self.highest_commit());
         if self.plan.leases {
-            let at_once = self.cluster.lease_read(id, self.reads).is_some_and(|response| response.is_ok());
+            let at_once = self
+                .cluster
+                .lease_read(id, self.reads)
+                .is_some_and(|response| response.is_ok());
             self.stats.reads_from_leases += u64::from(at_once && self.cluster.ids().len() > 1);
         } else {
             self.cluster.read(id, self.reads);
@@ -168,36 +208,60 @@ impl<E: Engine> Schedule<E> {
 
     /// Returns the highest commit index that any member has ever had.
     pub(super) fn highest_commit(&self) -> Index {
-        self.cluster.committed.keys().next_back().copied().unwrap_or_default()
+        self.cluster
+            .committed
+            .keys()
+            .next_back()
+            .copied()
+            .unwrap_or_default()
     }
 
     /// Heals the network, and then possibly partitions it into 2 sides or cuts random one-way links.
     fn cut_links(&mut self) {
         self.cut.clear();
         let ids = self.cluster.ids();
-        let pairs = ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to)));
+        let pairs = ids
+            .iter()
+            .flat_map(|from| ids.iter().map(move |to| (*from, *to)));
         if self.happens(self.plan.odds.split) {
-            let side: BTreeSet<u64> = ids.iter().copied().filter(|_| self.random.one_in(4)).collect();
-            self.cut.extend(pairs.filter(|(from, to)| side.contains(from) != side.contains(to)));
+            let side: BTreeSet<u64> = ids
+                .iter()
+                .copied()
+                .filter(|_| self.random.one_in(4))
+                .collect();
+            self.cut
+                .extend(pairs.filter(|(from, to)| side.contains(from) != side.contains(to)));
         } else if self.happens(self.plan.odds.cut) {
             let quarters = self.random.between(1, 3);
-            self.cut.extend(pairs.filter(|(from, to)| from != to && self.random.below(4) < quarters));
+            self.cut
+                .extend(pairs.filter(|(from, to)| from != to && self.random.below(4) < quarters));
         }
         self.stats.cuts += u64::from(!self.cut.is_empty());
     }
 
     fn snapshot(&mut self) {
         let kept = self.random.below(4);
-        if let Some(id) = self.any_up().filter(|id| self.cluster.member(*id).applied > Index::ZERO) {
+        if let Some(id) = self
+            .any_up()
+            .filter(|id| self.cluster.member(*id).applied > Index::ZERO)
+        {
             self.cluster.snapshot(id, kept);
         }
     }
 
     fn carry_snapshot(&mut self) {
         let Some(from) = self.any_up() else { return };
-        let Some(to) = self.cluster.member_mut(from).snapshots_needed.pop() else { return };
+        let Some(to) = self.cluster.member_mut(from).snapshots_needed.pop() else {
+            return;
+        };
         if self.random.one_in(3) || !self.cluster.is_up(to) {
-            self.cluster.step(from, Event::SnapshotSent { to: NodeId(to), upto: None });
+            self.cluster.step(
+                from,
+                Event::SnapshotSent {
+                    to: NodeId(to),
+                    upto: None,
+                },
+            );
         } else {
             self.deliver_snapshot(from, to);
         }

@@ -27,7 +27,10 @@ impl<T> Mutex<T> {
     }
 
     fn guard(&self) -> MutexGuard<'_, T> {
-        MutexGuard { mutex: self, guard: self.0.lock().expect("a panic ends the process") }
+        MutexGuard {
+            mutex: self,
+            guard: self.0.lock().expect("a panic ends the process"),
+        }
     }
 }
 
@@ -110,7 +113,11 @@ impl Condvar {
     }
 
     /// Unlocks the mutex and blocks, without a thread switch in between.
-    fn block<'a, T>(&self, guard: MutexGuard<'a, T>, timeout: Option<Duration>) -> TimedWait<'a, T> {
+    fn block<'a, T>(
+        &self,
+        guard: MutexGuard<'a, T>,
+        timeout: Option<Duration>,
+    ) -> TimedWait<'a, T> {
         self.switch_point.pass();
         let (mutex, waiter) = (guard.mutex, Waiter::new(timeout, false));
         self.waiters.lock().unwrap().push_back(waiter.clone());
@@ -127,7 +134,10 @@ pub struct OnceLock<T> {
 
 impl<T> Default for OnceLock<T> {
     fn default() -> Self {
-        Self { is_set: AtomicBool::new(false), value: std::sync::OnceLock::new() }
+        Self {
+            is_set: AtomicBool::new(false),
+            value: std::sync::OnceLock::new(),
+        }
     }
 }
 
@@ -137,7 +147,10 @@ impl<T> OnceLock<T> {
     }
 
     pub fn get(&self) -> Option<&T> {
-        self.is_set.load(Ordering::Acquire).then(|| self.value.get()).flatten()
+        self.is_set
+            .load(Ordering::Acquire)
+            .then(|| self.value.get())
+            .flatten()
     }
 
     pub fn set(&self, value: T) -> Result<(), T> {

@@ -22,8 +22,15 @@ pub struct Sender<T>(Arc<Channel<T>>);
 pub struct Receiver<T>(Arc<Channel<T>>);
 
 pub fn channel<T>() -> (Sender<T>, Receiver<T>) {
-    let state = Mutex::new(State { items: VecDeque::new(), senders: 1, has_receiver: true });
-    let channel = Arc::new(Channel { state, changed: Condvar::new() });
+    let state = Mutex::new(State {
+        items: VecDeque::new(),
+        senders: 1,
+        has_receiver: true,
+    });
+    let channel = Arc::new(Channel {
+        state,
+        changed: Condvar::new(),
+    });
     (Sender(channel.clone()), Receiver(channel))
 }
 

@@ -16,7 +16,10 @@ pub struct UnboundedReceiver<T>(mpsc::UnboundedReceiver<T>, Arc<Mutex<()>>);
 
 pub fn unbounded_channel<T>() -> (UnboundedSender<T>, UnboundedReceiver<T>) {
     let ((sender, receiver), lock) = (mpsc::unbounded_channel(), Arc::new(Mutex::new(())));
-    (UnboundedSender(sender, lock.clone()), UnboundedReceiver(receiver, lock))
+    (
+        UnboundedSender(sender, lock.clone()),
+        UnboundedReceiver(receiver, lock),
+    )
 }
 
 impl<T> UnboundedSender<T> {

@@ -40,15 +40,30 @@ pub(super) struct Ledger {
 impl Ledger {
     /// Returns the first anomaly of an audit.
     pub(super) fn check(&self) -> Result<(), String> {
-        self.audits.iter().enumerate().try_for_each(|(index, audit)| {
-            self.check_audit(audit).map_err(|anomaly| format!("audit {index} ({}): {anomaly}", audit.source))
-        })
+        self.audits
+            .iter()
+            .enumerate()
+            .try_for_each(|(index, audit)| {
+                self.check_audit(audit)
+                    .map_err(|anomaly| format!("audit {index} ({}): {anomaly}", audit.source))
+            })
     }
 
-    fn check_audit(&self, Audit { time, counters, balances, .. }: &Audit) -> Result<(), String> {
+    fn check_audit(
+        &self,
+        Audit {
+            time,
+            counters,
+            balances,
+            ..
+        }: &Audit,
+    ) -> Result<(), String> {
         let sum: u64 = balances.iter().sum();
         if sum != ACCOUNTS * OPENING_BALANCE {
-            return Err(format!("the sum is {sum}, not {}: {balances:?}", ACCOUNTS * OPENING_BALANCE));
+            return Err(format!(
+                "the sum is {sum}, not {}: {balances:?}",
+                ACCOUNTS * OPENING_BALANCE
+            ));
         }
         let mut included = Vec::new();
         for (teller, (transfers, counter)) in self.transfers.iter().zip(counters).enumerate() {
@@ -61,21 +76,34 @@ impl Ledger {
                 ));
             }
             if *counter > invoked as u64 {
-                return Err(format!("doubled: teller {teller} has {counter} of {invoked} transfers"));
+                return Err(format!(
+                    "doubled: teller {teller} has {counter} of {invoked} transfers"
+                ));
             }
             included.extend(&transfers[..*counter as usize]);
         }
         let mut expected = vec![OPENING_BALANCE; ACCOUNTS as usize];
-        for Transfer { from, to, amount, result, .. } in included {
+        for Transfer {
+            from,
+            to,
+            amount,
+            result,
+            ..
+        } in included
+        {
             // Only a run that has failed for another reason leaves a transfer without a result.
-            let Some((_, is_covered)) = result else { return Ok(()) };
+            let Some((_, is_covered)) = result else {
+                return Ok(());
+            };
             // The tellers' transfers are not in their serial order here, so a balance may be negative meanwhile.
             let amount = if *is_covered { *amount } else { 0 };
             expected[*from as usize] = expected[*from as usize].wrapping_sub(amount);
             expected[*to as usize] = expected[*to as usize].wrapping_add(amount);
         }
         if *balances != expected {
-            return Err(format!("the transfers {counters:?} result in {expected:?}, not in {balances:?}"));
+            return Err(format!(
+                "the transfers {counters:?} result in {expected:?}, not in {balances:?}"
+            ));
         }
         Ok(())
     }
@@ -100,7 +128,9 @@ mod tests {
             result: Some((at(time + 1), is_covered)),
         };
         let mut ledger = Ledger::default();
-        ledger.transfers[0] = [(1, true), (3, false), (6, true), (8, true)].map(transfer).into();
+        ledger.transfers[0] = [(1, true), (3, false), (6, true), (8, true)]
+            .map(transfer)
+            .into();
         let mut all = vec![OPENING_BALANCE; ACCOUNTS as usize];
         all[..2].copy_from_slice(&balances);
         ledger.audits.push(Audit {
@@ -129,7 +159,10 @@ mod tests {
             ("counter without its balances", 3, [90, 110], "result in"),
         ] {
             let result = check(counter, balances);
-            assert!(result.as_ref().is_err_and(|text| text.contains(expected)), "{anomaly}: {result:?}");
+            assert!(
+                result.as_ref().is_err_and(|text| text.contains(expected)),
+                "{anomaly}: {result:?}"
+            );
         }
     }
 }

@@ -19,11 +19,17 @@ use crate::workloads::{Workload, random_prefix};
 
 const SERVICE: Service = Service {
     name: "bank",
-    program: || format!("bank host --peer-secret-file {SECRET_FILE} --admin-secret-file {SECRET_FILE}"),
+    program: || {
+        format!("bank host --peer-secret-file {SECRET_FILE} --admin-secret-file {SECRET_FILE}")
+    },
     // The initial ranges divide the keys of each workload.
     cuts: &["50", "account/00000008"],
     split_key: |random| {
-        if random.one_in(2) { account(random.below(ACCOUNTS)) } else { random_prefix(random) }
+        if random.one_in(2) {
+            account(random.below(ACCOUNTS))
+        } else {
+            random_prefix(random)
+        }
     },
 };
 
@@ -42,7 +48,11 @@ impl Hosts<'_, Tablet> {
         let endpoints = endpoints(&self.cluster.members());
         let line = format!("bank --endpoint {endpoints} --secret-file {SECRET_FILE} {arguments}");
         let output = self.cluster.output_of(&line, CHANGE_TIMEOUT)?;
-        ensure!(output.status.success(), "`bank {arguments}`: {}", String::from_utf8_lossy(&output.stderr));
+        ensure!(
+            output.status.success(),
+            "`bank {arguments}`: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
         Ok(String::from_utf8(output.stdout)?)
     }
 }
@@ -59,7 +69,10 @@ impl<'a> Bank<'a> {
 impl System for Bank<'_> {
     fn connect(&self, _member: u64) -> Result<Box<dyn Store + '_>> {
         let hosts = &self.0.hosts;
-        Ok(Box::new(RemoteTable { table: hosts.table()?, runtime: &hosts.runtime }))
+        Ok(Box::new(RemoteTable {
+            table: hosts.table()?,
+            runtime: &hosts.runtime,
+        }))
     }
 
     fn consistency(&self) -> Consistency {
@@ -84,14 +97,24 @@ impl Store for RemoteTable<'_> {
     fn execute(&mut self, steps: &[Step]) -> Result<Vec<String>, Failure> {
         let read = async || {
             let view = self.table.read(steps.iter().map(|step| &step.key)).await?;
-            steps.iter().map(|step| Ok(view.get(&step.key)?.unwrap_or_default())).collect()
+            steps
+                .iter()
+                .map(|step| Ok(view.get(&step.key)?.unwrap_or_default()))
+                .collect()
         };
         let write = async |transaction: &mut Transaction| {
             let mut texts = Vec::new();
             for Step { key, action } in steps {
-                let text = if action.is_blind() { None } else { transaction.get::<String>(key).await? };
+                let text = if action.is_blind() {
+                    None
+                } else {
+                    transaction.get::<String>(key).await?
+                };
                 let text = text.unwrap_or_default();
-                action.apply(&text).map(|new| transaction.put(key, new)).transpose()?;
+                action
+                    .apply(&text)
+                    .map(|new| transaction.put(key, new))
+                    .transpose()?;
                 texts.push(text);
             }
             Ok(texts)

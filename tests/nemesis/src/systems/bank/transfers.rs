@@ -33,7 +33,10 @@ pub(super) fn account(number: u64) -> String {
 
 /// Returns the keys of all counters and then of all accounts, in ascending order.
 fn keys() -> Vec<String> {
-    (0..TELLERS as u64).map(counter).chain((0..ACCOUNTS).map(account)).collect()
+    (0..TELLERS as u64)
+        .map(counter)
+        .chain((0..ACCOUNTS).map(account))
+        .collect()
 }
 
 fn counter(teller: u64) -> String {
@@ -52,7 +55,9 @@ async fn execute(
         let count = transaction.get(counter(teller)).await?.unwrap_or(0_u64) + 1;
         transaction.put(counter(teller), count)?;
         let balance = transaction.get(&from).await?.unwrap_or(0_u64);
-        let Some(left) = balance.checked_sub(transfer.amount) else { return Ok((count, false)) };
+        let Some(left) = balance.checked_sub(transfer.amount) else {
+            return Ok((count, false));
+        };
         transaction.put(&from, left)?;
         let balance = transaction.get(&to).await?.unwrap_or(0_u64);
         transaction.put(&to, balance + transfer.amount)?;
@@ -64,18 +69,26 @@ async fn execute(
 /// Returns the values of [`keys`], read key by key.
 async fn read(table: &Table) -> Result<Vec<u64>> {
     let view = table.read(keys()).await?;
-    keys().iter().map(|key| Ok(view.get(key)?.unwrap_or(0))).collect()
+    keys()
+        .iter()
+        .map(|key| Ok(view.get(key)?.unwrap_or(0)))
+        .collect()
 }
 
 /// Returns the values of [`keys`], read by a scan.
 async fn scan(table: &Table) -> Result<Vec<u64>> {
-    let (mut scan, mut entries) = (table.scan(KeyRange::new("account-", "account0")).await?, Vec::new());
+    let (mut scan, mut entries) = (
+        table.scan(KeyRange::new("account-", "account0")).await?,
+        Vec::new(),
+    );
     while let Some(page) = scan.next_page().await? {
         entries.extend(page);
     }
     // A key that the scan has returned twice changes the sum.
     let value = |key: &String| {
-        let found = entries.iter().filter(|entry| entry.key().as_ref() == key.as_bytes());
+        let found = entries
+            .iter()
+            .filter(|entry| entry.key().as_ref() == key.as_bytes());
         found.map(|entry| Ok(entry.value::<u64>()?)).sum()
     };
     keys().iter().map(value).collect()
@@ -83,11 +96,18 @@ async fn scan(table: &Table) -> Result<Vec<u64>> {
 
 impl<'a> Transfers<'a> {
     pub(super) fn new(hosts: Hosts<'a, Tablet>) -> Self {
-        Self { hosts, ledger: Mutex::default(), successes: Successes::default(), first: OnceLock::new() }
+        Self {
+            hosts,
+            ledger: Mutex::default(),
+            successes: Successes::default(),
+            first: OnceLock::new(),
+        }
     }
 
     fn table(&self) -> Result<Table> {
-        self.hosts.cluster.retry("a connection to the table", || self.hosts.table())
+        self.hosts
+            .cluster
+            .retry("a connection to the table", || self.hosts.table())
     }
 
     fn run_teller(&self, mut client: Client<'_>) -> Result<()> {
@@ -96,19 +116,29 @@ impl<'a> Transfers<'a> {
             let random = &mut client.random;
             let (from, to) = (random.below(ACCOUNTS), random.below(ACCOUNTS));
             let amount = random.between(1, AMOUNT_MAX);
-            let transfer = Transfer { from, to, amount, invoked: Instant::now(), result: None };
+            let transfer = Transfer {
+                from,
+                to,
+                amount,
+                invoked: Instant::now(),
+                result: None,
+            };
             lock(&self.ledger).transfers[teller as usize].push(transfer.clone());
             let (name, result) = self.complete(&table, teller, &transfer)?;
             if let Some(last) = lock(&self.ledger).transfers[teller as usize].last_mut() {
                 last.result = Some((Instant::now(), result.1));
             }
             self.successes.count(true);
-            self.first.get_or_init(|| (table.clone(), name.clone(), transfer.clone()));
+            self.first
+                .get_or_init(|| (table.clone(), name.clone(), transfer.clone()));
             // A client whose response was lost sends its request again.
             if random.one_in(4)
                 && let Ok(again) = runtime.block_on(execute(&table, &name, teller, &transfer))
             {
-                ensure!(again == result, "{name} returned {result:?}, and its repetition {again:?}");
+                ensure!(
+                    again == result,
+                    "{name} returned {result:?}, and its repetition {again:?}"
+                );
             }
         }
         Ok(())
@@ -121,7 +151,9 @@ impl<'a> Transfers<'a> {
         teller: u64,
         transfer: &Transfer,
     ) -> Result<(TransactionName, (u64, bool))> {
-        let Hosts { cluster, runtime, .. } = &self.hosts;
+        let Hosts {
+            cluster, runtime, ..
+        } = &self.hosts;
         let (mut name, mut may_have_happened) = (table.name(account(transfer.from)), false);
         cluster.retry("the result of a transfer", || {
             let error = match runtime.block_on(execute(table, &name, teller, transfer)) {
@@ -140,33 +172,52 @@ impl<'a> Transfers<'a> {
     /// Repeats the first transfer in the restored cluster. Neither its old client nor its old name may commit anything there.
     fn repeat_first_transfer(&self) -> Result<()> {
         let (old_client, name, transfer) = self.first.get().context("no transfer has a result")?;
-        let Hosts { cluster, runtime, .. } = &self.hosts;
+        let Hosts {
+            cluster, runtime, ..
+        } = &self.hosts;
         let table = self.table()?;
-        cluster.retry("the refusal of a name from before the restore", || {
-            match runtime.block_on(execute(&table, name, 0, transfer)) {
+        cluster.retry(
+            "the refusal of a name from before the restore",
+            || match runtime.block_on(execute(&table, name, 0, transfer)) {
                 Err(Error::Forgotten { .. }) => Ok(Ok(())),
-                Ok(result) => Ok(Err(anyhow!("{name} has committed again after the restore: {result:?}"))),
+                Ok(result) => Ok(Err(anyhow!(
+                    "{name} has committed again after the restore: {result:?}"
+                ))),
                 Err(error) => Err(error.into()),
-            }
-        })??;
+            },
+        )??;
         let new_name = old_client.name(account(transfer.from));
         let outcome = runtime.block_on(execute(old_client, &new_name, 0, transfer));
-        ensure!(outcome.is_err(), "a client of the earlier cluster has written to the restored cluster");
+        ensure!(
+            outcome.is_err(),
+            "a client of the earlier cluster has written to the restored cluster"
+        );
         Ok(())
     }
 
     /// Reads all counters and balances, and records them. `time` replaces the time of the read.
     fn audit(&self, table: &Table, by_scan: bool, time: Option<&Range<Instant>>) -> Result<()> {
         let (start, runtime) = (Instant::now(), &self.hosts.runtime);
-        let mut counters =
-            if by_scan { runtime.block_on(scan(table)) } else { runtime.block_on(read(table)) }?;
+        let mut counters = if by_scan {
+            runtime.block_on(scan(table))
+        } else {
+            runtime.block_on(read(table))
+        }?;
         let source = match (time, by_scan) {
             (Some(_), _) => "the restored backup",
             (None, true) => "a scan",
             (None, false) => "a read",
         };
-        let (time, balances) = (time.cloned().unwrap_or(start..Instant::now()), counters.split_off(TELLERS));
-        lock(&self.ledger).audits.push(Audit { source, time, counters, balances });
+        let (time, balances) = (
+            time.cloned().unwrap_or(start..Instant::now()),
+            counters.split_off(TELLERS),
+        );
+        lock(&self.ledger).audits.push(Audit {
+            source,
+            time,
+            counters,
+            balances,
+        });
         self.successes.count(false);
         Ok(())
     }
@@ -177,11 +228,25 @@ impl<'a> Transfers<'a> {
         for by_scan in [false, true] {
             cluster.retry("an audit", || self.audit(&table, by_scan, time))?;
         }
-        let balances = lock(&self.ledger).audits.last().context("there is no audit")?.balances.clone();
-        let mut expected: Vec<_> = (0..).zip(balances).map(|(number, it)| format!("{number} {it}")).collect();
-        expected.push(format!("{ACCOUNTS} accounts, total {}", ACCOUNTS * OPENING_BALANCE));
+        let balances = lock(&self.ledger)
+            .audits
+            .last()
+            .context("there is no audit")?
+            .balances
+            .clone();
+        let mut expected: Vec<_> = (0..)
+            .zip(balances)
+            .map(|(number, it)| format!("{number} {it}"))
+            .collect();
+        expected.push(format!(
+            "{ACCOUNTS} accounts, total {}",
+            ACCOUNTS * OPENING_BALANCE
+        ));
         let printed = cluster.retry("`bank audit`", || self.hosts.bank("audit --list"))?;
-        ensure!(printed.lines().eq(&expected), "`bank audit` printed {printed:?}, not {expected:?}");
+        ensure!(
+            printed.lines().eq(&expected),
+            "`bank audit` printed {printed:?}, not {expected:?}"
+        );
         Ok(())
     }
 }
@@ -219,18 +284,41 @@ impl Workload for Transfers<'_> {
     fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>) -> Result<()> {
         self.repeat_first_transfer()?;
         self.audit_in_all_ways(Some(time))?;
-        cluster.retry("a transfer in the restored cluster", || self.hosts.bank("transfer 0 1 1")).map(drop)
+        cluster
+            .retry("a transfer in the restored cluster", || {
+                self.hosts.bank("transfer 0 1 1")
+            })
+            .map(drop)
     }
 
     fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
         let ledger = lock(&self.ledger).clone();
-        let transfers = ledger.transfers.iter().enumerate().flat_map(|(teller, transfers)| {
-            transfers.iter().map(move |transfer| format!("teller {teller}: {transfer:?}\n"))
-        });
-        let audits = ledger.audits.iter().enumerate().map(|(index, it)| format!("audit {index}: {it:?}\n"));
-        fs::write(cluster.directory.join("ledger.txt"), transfers.chain(audits).collect::<String>())?;
+        let transfers = ledger
+            .transfers
+            .iter()
+            .enumerate()
+            .flat_map(|(teller, transfers)| {
+                transfers
+                    .iter()
+                    .map(move |transfer| format!("teller {teller}: {transfer:?}\n"))
+            });
+        let audits = ledger
+            .audits
+            .iter()
+            .enumerate()
+            .map(|(index, it)| format!("audit {index}: {it:?}\n"));
+        fs::write(
+            cluster.directory.join("ledger.txt"),
+            transfers.chain(audits).collect::<String>(),
+        )?;
         let [audits, transfers] = self.successes.get();
-        let result = ledger.check().map(|()| format!("{transfers} transfers, {audits} audits"));
-        Ok(vec![Verdict { checker: "ledger", detects_stale_reads: false, result }])
+        let result = ledger
+            .check()
+            .map(|()| format!("{transfers} transfers, {audits} audits"));
+        Ok(vec![Verdict {
+            checker: "ledger",
+            detects_stale_reads: false,
+            result,
+        }])
     }
 }

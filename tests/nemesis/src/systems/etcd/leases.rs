@@ -27,7 +27,11 @@ impl Held {
     /// Forgets the leases that a read has not `found`. Fails if such a lease could not have ended by `now`, the end of that read.
     fn forget_ended(&mut self, found: &BTreeSet<u64>, now: Instant) -> Result<()> {
         for (id, end) in self.0.iter().filter(|(id, _)| !found.contains(id)) {
-            ensure!(*end <= now, "the key of lease {id} was deleted at least {:?} early", *end - now);
+            ensure!(
+                *end <= now,
+                "the key of lease {id} was deleted at least {:?} early",
+                *end - now
+            );
         }
         self.0.retain(|id, _| found.contains(id));
         Ok(())
@@ -37,22 +41,35 @@ impl Held {
 impl Gateway {
     /// Grants a lease with 1 key, and returns its ID.
     fn grant(&self) -> Result<u64> {
-        let granted = self.call("lease/grant", &json!({ "TTL": TTL.as_secs() }), REQUEST_TIMEOUT)?;
+        let granted = self.call(
+            "lease/grant",
+            &json!({ "TTL": TTL.as_secs() }),
+            REQUEST_TIMEOUT,
+        )?;
         let id = number(&granted["ID"]).context("the lease has no ID")?;
-        let put = json!({ "key": BASE64_STANDARD.encode(format!("lease/{id}")), "lease": granted["ID"] });
+        let put =
+            json!({ "key": BASE64_STANDARD.encode(format!("lease/{id}")), "lease": granted["ID"] });
         self.call("kv/put", &put, REQUEST_TIMEOUT).map(|_| id)
     }
 
     /// Renews a lease, and returns its ID. Returns `None` if the lease has ended.
     fn renew(&self, id: u64) -> Result<Option<u64>> {
-        let renewed = self.call("lease/keepalive", &json!({ "ID": id.to_string() }), REQUEST_TIMEOUT)?;
+        let renewed = self.call(
+            "lease/keepalive",
+            &json!({ "ID": id.to_string() }),
+            REQUEST_TIMEOUT,
+        )?;
         Ok((number(&renewed["result"]["TTL"]) == Some(TTL.as_secs())).then_some(id))
     }
 
     /// Returns the IDs of the leases whose keys exist.
     fn leases_with_keys(&self) -> Result<BTreeSet<u64>> {
         let [key, end] = ["lease/", "lease0"].map(|key| BASE64_STANDARD.encode(key));
-        let range = self.call("kv/range", &json!({ "key": key, "range_end": end }), REQUEST_TIMEOUT)?;
+        let range = self.call(
+            "kv/range",
+            &json!({ "key": key, "range_end": end }),
+            REQUEST_TIMEOUT,
+        )?;
         Ok(range["kvs"]
             .as_array()
             .into_iter()
@@ -72,8 +89,10 @@ impl Workload for Leases {
     }
 
     fn run_client(&self, mut client: Client<'_>) -> Result<()> {
-        let (mut held, mut gateway) =
-            (Held::default(), Gateway(random_member(client.cluster, &mut client.random)?));
+        let (mut held, mut gateway) = (
+            Held::default(),
+            Gateway(random_member(client.cluster, &mut client.random)?),
+        );
         while client.pace() {
             let (ids, start) = (held.0.keys().copied().collect::<Vec<_>>(), Instant::now());
             let written = match client.random.pick(&ids).filter(|_| client.random.one_in(2)) {
@@ -90,7 +109,9 @@ impl Workload for Leases {
                     self.0.count(false);
                 }
                 Err(error) => {
-                    client.cluster.log(format_args!("leases at member {}: {error:#}", gateway.0));
+                    client
+                        .cluster
+                        .log(format_args!("leases at member {}: {error:#}", gateway.0));
                     gateway = Gateway(random_member(client.cluster, &mut client.random)?);
                 }
             }
@@ -122,7 +143,9 @@ mod tests {
     fn key_missing_before_end_of_lease_is_rejected() {
         let start = Instant::now();
         let check = |found: &[u64], now| {
-            Held([(7, start + TTL)].into()).forget_ended(&found.iter().copied().collect(), now).is_ok()
+            Held([(7, start + TTL)].into())
+                .forget_ended(&found.iter().copied().collect(), now)
+                .is_ok()
         };
         assert!(check(&[7], start) && check(&[7], start + 2 * TTL) && check(&[], start + TTL));
         assert!(!check(&[8], start + TTL / 2));

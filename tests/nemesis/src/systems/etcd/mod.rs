@@ -42,7 +42,10 @@ fn peer_url(id: u64) -> String {
 fn command_line(engine: Engine, id: u64, state: &'static str) -> CommandLine {
     Box::new(move |members| {
         let (data, client, peer) = (data(id), address(id, ETCD_PORT), peer_url(id));
-        let peers: Vec<_> = members.iter().map(|id| format!("n{id}={}", peer_url(*id))).collect();
+        let peers: Vec<_> = members
+            .iter()
+            .map(|id| format!("n{id}={}", peer_url(*id)))
+            .collect();
         format!(
             "quorate-etcd --engine {engine} --name n{id} --data-dir {data} --listen-client-urls http://{client} \
              --listen-peer-urls {peer} --initial-cluster-state {state} --initial-cluster {}",
@@ -59,7 +62,12 @@ fn number(value: &Value) -> Option<u64> {
 impl Gateway {
     /// Sends a request on a new connection, and returns the stream of its responses.
     fn send(&self, path: &str, request: &Value, timeout: Duration) -> Result<BufReader<TcpStream>> {
-        http::send(address(self.0, ETCD_PORT), &format!("POST /v3/{path}"), &request.to_string(), timeout)
+        http::send(
+            address(self.0, ETCD_PORT),
+            &format!("POST /v3/{path}"),
+            &request.to_string(),
+            timeout,
+        )
     }
 
     fn call(&self, path: &str, request: &Value, timeout: Duration) -> Result<Value> {
@@ -68,13 +76,23 @@ impl Gateway {
 
     /// Returns the linearizable list of members.
     fn members(&self) -> Result<Vec<Value>> {
-        let list = self.call("cluster/member/list", &json!({ "linearizable": true }), REQUEST_TIMEOUT)?;
-        list["members"].as_array().cloned().context("the response has no members")
+        let list = self.call(
+            "cluster/member/list",
+            &json!({ "linearizable": true }),
+            REQUEST_TIMEOUT,
+        )?;
+        list["members"]
+            .as_array()
+            .cloned()
+            .context("the response has no members")
     }
 
     /// Returns the entry of the member `id` in the list of members.
     fn member(&self, id: u64) -> Result<Option<Value>> {
-        Ok(self.members()?.into_iter().find(|member| member["peerURLs"][0] == peer_url(id)))
+        Ok(self
+            .members()?
+            .into_iter()
+            .find(|member| member["peerURLs"][0] == peer_url(id)))
     }
 
     /// Reads the keys at 1 revision. Returns the text and the revision of each key.
@@ -82,14 +100,20 @@ impl Gateway {
         let responses = if let [key] = keys {
             vec![self.call("kv/range", &json!({ "key": key }), REQUEST_TIMEOUT)?]
         } else {
-            let ranges: Value = keys.iter().map(|key| json!({ "request_range": { "key": key } })).collect();
+            let ranges: Value = keys
+                .iter()
+                .map(|key| json!({ "request_range": { "key": key } }))
+                .collect();
             let response = self.call("kv/txn", &json!({ "success": ranges }), REQUEST_TIMEOUT)?;
-            (0..keys.len()).map(|index| response["responses"][index]["response_range"].clone()).collect()
+            (0..keys.len())
+                .map(|index| response["responses"][index]["response_range"].clone())
+                .collect()
         };
         let entry = |response: &Value| {
             let entry = &response["kvs"][0];
-            let text =
-                String::from_utf8(BASE64_STANDARD.decode(entry["value"].as_str().unwrap_or_default())?)?;
+            let text = String::from_utf8(
+                BASE64_STANDARD.decode(entry["value"].as_str().unwrap_or_default())?,
+            )?;
             Ok((text, entry["mod_revision"].as_str().unwrap_or("0").into()))
         };
         responses.iter().map(entry).collect()
@@ -99,10 +123,20 @@ impl Gateway {
 impl Store for Gateway {
     /// etcd cannot append. So a transaction reads its keys, and then writes on the condition that no key has changed.
     fn execute(&mut self, steps: &[Step]) -> Result<Vec<String>, Failure> {
-        let keys: Vec<_> = steps.iter().map(|step| BASE64_STANDARD.encode(&step.key)).collect();
-        if let [Step { action: Action::Write(value), .. }] = steps {
+        let keys: Vec<_> = steps
+            .iter()
+            .map(|step| BASE64_STANDARD.encode(&step.key))
+            .collect();
+        if let [
+            Step {
+                action: Action::Write(value),
+                ..
+            },
+        ] = steps
+        {
             let put = json!({ "key": keys[0], "value": BASE64_STANDARD.encode(value.to_string()) });
-            self.call("kv/put", &put, REQUEST_TIMEOUT).map_err(Failure::unknown)?;
+            self.call("kv/put", &put, REQUEST_TIMEOUT)
+                .map_err(Failure::unknown)?;
             return Ok(vec![String::new()]);
         }
         let entries = self.read(&keys).map_err(Failure::refused)?;
@@ -110,11 +144,18 @@ impl Store for Gateway {
             let (mut conditions, mut puts) = (Vec::new(), Vec::new());
             for ((step, key), (text, revision)) in steps.iter().zip(&keys).zip(&entries) {
                 conditions.push(json!({ "key": key, "target": "MOD", "mod_revision": revision }));
-                let value = step.action.apply(text).map(|text| BASE64_STANDARD.encode(text));
-                puts.extend(value.map(|value| json!({ "request_put": { "key": key, "value": value } })));
+                let value = step
+                    .action
+                    .apply(text)
+                    .map(|text| BASE64_STANDARD.encode(text));
+                puts.extend(
+                    value.map(|value| json!({ "request_put": { "key": key, "value": value } })),
+                );
             }
             let transaction = json!({ "compare": conditions, "success": puts });
-            if self.call("kv/txn", &transaction, REQUEST_TIMEOUT).map_err(Failure::unknown)?["succeeded"]
+            if self
+                .call("kv/txn", &transaction, REQUEST_TIMEOUT)
+                .map_err(Failure::unknown)?["succeeded"]
                 != true
             {
                 return Err(Failure::refused("a key has changed"));
@@ -127,11 +168,21 @@ impl Store for Gateway {
 impl<'a> Etcd<'a> {
     pub(super) fn start(cluster: &'a Cluster, engine: Engine) -> Result<Self> {
         cluster.install(1..=3, |id| command_line(engine, id, "new"))?;
-        Ok(Self { cluster, engine, watches: Watches::default(), leases: Leases::default() })
+        Ok(Self {
+            cluster,
+            engine,
+            watches: Watches::default(),
+            leases: Leases::default(),
+        })
     }
 
     /// Repeats `attempt` until it succeeds, each time at another member than `subject`.
-    fn retry(&self, goal: &str, subject: u64, attempt: impl Fn(&Gateway) -> Result<()>) -> Result<()> {
+    fn retry(
+        &self,
+        goal: &str,
+        subject: u64,
+        attempt: impl Fn(&Gateway) -> Result<()>,
+    ) -> Result<()> {
         let mut via = self.cluster.others(subject);
         self.cluster.retry(goal, || {
             via.rotate_left(1);
@@ -143,13 +194,23 @@ impl<'a> Etcd<'a> {
     fn add(&self, id: u64) -> Result<()> {
         self.retry(&format!("the addition of member {id}"), id, |gateway| {
             if gateway.member(id)?.is_none() {
-                gateway.call("cluster/member/add", &json!({ "peerURLs": [peer_url(id)] }), ADMIN_TIMEOUT)?;
+                gateway.call(
+                    "cluster/member/add",
+                    &json!({ "peerURLs": [peer_url(id)] }),
+                    ADMIN_TIMEOUT,
+                )?;
             }
             Ok(())
         })?;
-        self.cluster.install([id], |id| command_line(self.engine, id, "existing"))?;
+        self.cluster
+            .install([id], |id| command_line(self.engine, id, "existing"))?;
         self.retry(&format!("the promotion of member {id}"), id, |gateway| {
-            ensure!(gateway.member(id)?.is_some_and(|member| member["isLearner"] != true), "it has no vote");
+            ensure!(
+                gateway
+                    .member(id)?
+                    .is_some_and(|member| member["isLearner"] != true),
+                "it has no vote"
+            );
             Ok(())
         })
     }
@@ -157,7 +218,11 @@ impl<'a> Etcd<'a> {
     fn remove(&self, id: u64) -> Result<()> {
         self.retry(&format!("the removal of member {id}"), id, |gateway| {
             if let Some(member) = gateway.member(id)? {
-                gateway.call("cluster/member/remove", &json!({ "ID": member["ID"] }), ADMIN_TIMEOUT)?;
+                gateway.call(
+                    "cluster/member/remove",
+                    &json!({ "ID": member["ID"] }),
+                    ADMIN_TIMEOUT,
+                )?;
             }
             Ok(())
         })
@@ -165,9 +230,13 @@ impl<'a> Etcd<'a> {
 
     fn transfer_leadership(&self) -> Result<()> {
         let leader = Gateway(self.leader().context("no member is the leader")?);
-        let target = leader.member(self.cluster.others(leader.0)[0])?.context("the target is no member")?;
+        let target = leader
+            .member(self.cluster.others(leader.0)[0])?
+            .context("the target is no member")?;
         let request = json!({ "targetID": target["ID"] });
-        leader.call("maintenance/transfer-leadership", &request, ADMIN_TIMEOUT).map(drop)
+        leader
+            .call("maintenance/transfer-leadership", &request, ADMIN_TIMEOUT)
+            .map(drop)
     }
 }
 
@@ -200,14 +269,20 @@ impl Operator for Etcd<'_> {
     fn changes(&self) -> &'static [Change] {
         match self.engine {
             Engine::Paxos => &[],
-            _ => &[Change::TransferLeadership, Change::ReplaceMember, Change::LoseDisk],
+            _ => &[
+                Change::TransferLeadership,
+                Change::ReplaceMember,
+                Change::LoseDisk,
+            ],
         }
     }
 
     fn change(&self, change: Change, random: &mut Random) -> Result<bool> {
         let cluster = self.cluster;
         match change {
-            Change::TransferLeadership => cluster.retry("a transfer", || self.transfer_leadership())?,
+            Change::TransferLeadership => {
+                cluster.retry("a transfer", || self.transfer_leadership())?
+            }
             Change::ReplaceMember => {
                 let (oldest, successor) = oldest_and_successor(cluster)?;
                 self.add(successor)?;
@@ -233,7 +308,10 @@ impl Operator for Etcd<'_> {
             for id in &expected {
                 let listed = Gateway(*id).members()?;
                 let all_vote = listed.iter().all(|member| member["isLearner"] != true);
-                ensure!(all_vote && listed.len() == expected.len(), "member {id} lists {listed:?}");
+                ensure!(
+                    all_vote && listed.len() == expected.len(),
+                    "member {id} lists {listed:?}"
+                );
             }
             Ok(())
         })

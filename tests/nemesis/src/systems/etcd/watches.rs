@@ -56,7 +56,11 @@ impl Revisions {
     /// Checks that each acknowledged put is the event of its revision, as far as the watchers have come.
     fn check_puts(&self) -> Result<(), String> {
         for (revision, value) in &self.puts {
-            if let Some(events) = self.events.get(revision).filter(|it| it[0]["kv"]["value"] != *value) {
+            if let Some(events) = self
+                .events
+                .get(revision)
+                .filter(|it| it[0]["kv"]["value"] != *value)
+            {
                 return Err(format!(
                     "the put of {value} has revision {revision}, whose events are {events:?}"
                 ));
@@ -69,8 +73,12 @@ impl Revisions {
 /// Watches all keys from `revision` on. Returns the events of each response, until the connection fails or is silent for a timeout.
 fn watch(member: u64, revision: u64) -> impl Iterator<Item = Vec<Value>> {
     let all = BASE64_STANDARD.encode([0]);
-    let request = json!({ "create_request": { "key": all, "range_end": all, "start_revision": revision } });
-    let lines = Gateway(member).send("watch", &request, REQUEST_TIMEOUT).into_iter().flat_map(BufRead::lines);
+    let request =
+        json!({ "create_request": { "key": all, "range_end": all, "start_revision": revision } });
+    let lines = Gateway(member)
+        .send("watch", &request, REQUEST_TIMEOUT)
+        .into_iter()
+        .flat_map(BufRead::lines);
     let responses = lines.map_while(|line| serde_json::from_str::<Value>(&line.ok()?).ok());
     responses.filter_map(|response| response["result"]["events"].as_array().cloned())
 }
@@ -81,11 +89,15 @@ impl Watches {
         let mut count = 0_u64;
         while client.pace() {
             count += 1;
-            let [key, value] = ["watched".to_owned(), count.to_string()].map(|it| BASE64_STANDARD.encode(it));
-            if let Ok(response) =
-                gateway.call("kv/put", &json!({ "key": key, "value": value }), REQUEST_TIMEOUT)
-            {
-                let revision = number(&response["header"]["revision"]).context("a put has no revision")?;
+            let [key, value] =
+                ["watched".to_owned(), count.to_string()].map(|it| BASE64_STANDARD.encode(it));
+            if let Ok(response) = gateway.call(
+                "kv/put",
+                &json!({ "key": key, "value": value }),
+                REQUEST_TIMEOUT,
+            ) {
+                let revision =
+                    number(&response["header"]["revision"]).context("a put has no revision")?;
                 let is_new = lock(&self.revisions).puts.insert(revision, value).is_none();
                 ensure!(is_new, "2 puts have revision {revision}");
                 self.successes.count(true);
@@ -133,13 +145,21 @@ impl Workload for Watches {
     /// Watches the whole history at each member, up to the last revision that a client knows.
     fn read_final_state(&self, cluster: &Cluster) -> Result<()> {
         let mut revisions = lock(&self.revisions);
-        let last = revisions.events.keys().chain(revisions.puts.keys()).max().copied().unwrap_or_default();
+        let last = revisions
+            .events
+            .keys()
+            .chain(revisions.puts.keys())
+            .max()
+            .copied()
+            .unwrap_or_default();
         for member in cluster.members() {
             let mut next = FIRST_REVISION;
             cluster.retry(&format!("the history at member {member}"), || {
                 let mut responses = watch(member, next);
                 while next <= last {
-                    let events = responses.next().with_context(|| format!("revision {next} is missing"))?;
+                    let events = responses
+                        .next()
+                        .with_context(|| format!("revision {next} is missing"))?;
                     if let Err(anomaly) = revisions.record(&mut next, &events) {
                         return Ok(Err(anomaly.context(format!("member {member}"))));
                     }
@@ -152,9 +172,17 @@ impl Workload for Watches {
 
     fn check(&self, _: &Cluster) -> Result<Vec<Verdict>> {
         let revisions = lock(&self.revisions);
-        let summary = format!("{} revisions, {} puts", revisions.events.len(), revisions.puts.len());
+        let summary = format!(
+            "{} revisions, {} puts",
+            revisions.events.len(),
+            revisions.puts.len()
+        );
         let result = revisions.check_puts().map(|()| summary);
-        Ok(vec![Verdict { checker: "watches", detects_stale_reads: false, result }])
+        Ok(vec![Verdict {
+            checker: "watches",
+            detects_stale_reads: false,
+            result,
+        }])
     }
 }
 
@@ -165,10 +193,15 @@ mod tests {
     /// Checks a watcher that has received these revisions and values, after another watcher has received "a" and "b".
     fn is_accepted(second: &[(u64, &str)], put: (u64, &str)) -> bool {
         let event = |(revision, value): &(u64, &str)| json!({ "kv": { "mod_revision": revision.to_string(), "value": value } });
-        let mut revisions = Revisions { puts: [(put.0, put.1.to_owned())].into(), ..Revisions::default() };
+        let mut revisions = Revisions {
+            puts: [(put.0, put.1.to_owned())].into(),
+            ..Revisions::default()
+        };
         let mut record = |events: &[(u64, &str)]| {
             let mut next = FIRST_REVISION;
-            events.iter().all(|it| revisions.record(&mut next, &[event(it)]).is_ok())
+            events
+                .iter()
+                .all(|it| revisions.record(&mut next, &[event(it)]).is_ok())
         };
         record(&[(2, "a"), (3, "b")]) && record(second) && revisions.check_puts().is_ok()
     }
@@ -177,8 +210,14 @@ mod tests {
     fn watch_with_seeded_anomaly_is_rejected() {
         assert!(is_accepted(&[(2, "a"), (3, "b"), (4, "c")], (4, "c")));
         assert!(!is_accepted(&[(2, "a"), (4, "c")], (2, "a")), "a gap");
-        assert!(!is_accepted(&[(2, "a"), (2, "a")], (2, "a")), "a repetition");
-        assert!(!is_accepted(&[(2, "a"), (3, "c")], (2, "a")), "diverged members");
+        assert!(
+            !is_accepted(&[(2, "a"), (2, "a")], (2, "a")),
+            "a repetition"
+        );
+        assert!(
+            !is_accepted(&[(2, "a"), (3, "c")], (2, "a")),
+            "diverged members"
+        );
         assert!(!is_accepted(&[(2, "a")], (3, "c")), "a lost put");
     }
 }

@@ -12,8 +12,7 @@ use rusqlite::{Connection, OpenFlags, Row};
 use crate::cluster::{Cluster, data};
 
 /// Selects the replicated tables. The other 2 tables depend on how a member has divided the log into batches.
-const TABLES: &str =
-    "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT IN ('quorate_records', 'quorate_feed')";
+const TABLES: &str = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT IN ('quorate_records', 'quorate_feed')";
 
 /// The rows of each table.
 type Contents = BTreeMap<String, Vec<Vec<Value>>>;
@@ -22,13 +21,23 @@ type Contents = BTreeMap<String, Vec<Vec<Value>>>;
 pub(super) fn check(cluster: &Cluster) -> Result<()> {
     let file = |id| current_file(&cluster.directory.join(data(id)).join("state"));
     cluster.retry("intact and equal databases", || {
-        compare(&cluster.members().into_iter().map(file).collect::<Result<Vec<_>>>()?)
+        compare(
+            &cluster
+                .members()
+                .into_iter()
+                .map(file)
+                .collect::<Result<Vec<_>>>()?,
+        )
     })
 }
 
 fn current_file(state: &Path) -> Result<PathBuf> {
-    let mut files = fs::read_dir(state)?.flatten().map(|entry| entry.path().join(Sqlite::FILE));
-    files.find(|file| file.exists()).with_context(|| format!("{} has no database", state.display()))
+    let mut files = fs::read_dir(state)?
+        .flatten()
+        .map(|entry| entry.path().join(Sqlite::FILE));
+    files
+        .find(|file| file.exists())
+        .with_context(|| format!("{} has no database", state.display()))
 }
 
 fn compare(files: &[PathBuf]) -> Result<()> {
@@ -36,8 +45,16 @@ fn compare(files: &[PathBuf]) -> Result<()> {
     let expected = read(first)?;
     for other in others {
         let found = read(other)?;
-        let differing = expected.keys().chain(found.keys()).find(|it| expected.get(*it) != found.get(*it));
-        ensure!(differing.is_none(), "{} and {} differ in {differing:?}", first.display(), other.display());
+        let differing = expected
+            .keys()
+            .chain(found.keys())
+            .find(|it| expected.get(*it) != found.get(*it));
+        ensure!(
+            differing.is_none(),
+            "{} and {} differ in {differing:?}",
+            first.display(),
+            other.display()
+        );
     }
     Ok(())
 }
@@ -48,12 +65,19 @@ fn read(file: &Path) -> Result<Contents> {
     let integrity: String = database.query_row("PRAGMA integrity_check", [], |row| row.get(0))?;
     ensure!(integrity == "ok", "{}: {integrity}", file.display());
     let mut contents = Contents::new();
-    for table in database.prepare(TABLES)?.query_map([], |row| row.get::<_, String>(0))? {
+    for table in database
+        .prepare(TABLES)?
+        .query_map([], |row| row.get::<_, String>(0))?
+    {
         let table = table?;
-        let mut select = database.prepare(&format!("SELECT rowid, * FROM {table} ORDER BY rowid"))?;
+        let mut select =
+            database.prepare(&format!("SELECT rowid, * FROM {table} ORDER BY rowid"))?;
         let columns = select.column_count();
         let values = |row: &Row<'_>| (0..columns).map(|column| row.get(column)).collect();
-        contents.insert(table, select.query_map([], values)?.collect::<Result<_, _>>()?);
+        contents.insert(
+            table,
+            select.query_map([], values)?.collect::<Result<_, _>>()?,
+        );
     }
     Ok(contents)
 }
@@ -67,7 +91,11 @@ mod tests {
         let schema = "CREATE TABLE t (a, b); CREATE INDEX i ON t (a); INSERT INTO t VALUES (1, 2);";
         let broken_index = "PRAGMA writable_schema = ON;
             UPDATE sqlite_schema SET sql = 'CREATE INDEX i ON t (b)' WHERE name = 'i'";
-        for (change, is_accepted) in [("", true), ("UPDATE t SET b = 3", false), (broken_index, false)] {
+        for (change, is_accepted) in [
+            ("", true),
+            ("UPDATE t SET b = 3", false),
+            (broken_index, false),
+        ] {
             let directory = tempfile::tempdir()?;
             let files = ["first", "second"].map(|name| directory.path().join(name));
             Connection::open(&files[0])?.execute_batch(schema)?;

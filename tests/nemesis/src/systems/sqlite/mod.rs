@@ -46,7 +46,11 @@ struct Session<'a> {
 }
 
 fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String {
-    let (data, listen, peers) = (data(id), address(id, CLIENT_PORT), address_list(members, PEER_PORT));
+    let (data, listen, peers) = (
+        data(id),
+        address(id, CLIENT_PORT),
+        address_list(members, PEER_PORT),
+    );
     let (feed, webhook) = (address(id, FEED_PORT), Webhook::address());
     let join = if joins { "--join" } else { "" };
     format!(
@@ -58,12 +62,26 @@ fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String
 impl<'a> Sqlite<'a> {
     pub(super) fn start(cluster: &'a Cluster, engine: Engine) -> Result<Self> {
         let group = Group::start(cluster, engine, command_line)?;
-        let connector = Arc::new(Connector { cluster, runtime: runtime()? });
-        let schema =
-            Command::Transaction([TEXTS].into_iter().chain(orders::SCHEMA).map(Statement::new).collect());
+        let connector = Arc::new(Connector {
+            cluster,
+            runtime: runtime()?,
+        });
+        let schema = Command::Transaction(
+            [TEXTS]
+                .into_iter()
+                .chain(orders::SCHEMA)
+                .map(Statement::new)
+                .collect(),
+        );
         let client = connector.session(1, None)?.client;
-        cluster.retry("the tables", || Ok(connector.runtime.block_on(client.execute(&schema))??))?;
-        Ok(Self { group, orders: Orders::start(connector.clone())?, connector })
+        cluster.retry("the tables", || {
+            Ok(connector.runtime.block_on(client.execute(&schema))??)
+        })?;
+        Ok(Self {
+            group,
+            orders: Orders::start(connector.clone())?,
+            connector,
+        })
     }
 }
 
@@ -71,12 +89,19 @@ impl Connector<'_> {
     /// Returns a client of all members, which tries the member `first` first. `timeout` replaces the default timeout of a request.
     fn session(&self, first: u64, timeout: Option<Duration>) -> Result<Session<'_>> {
         let ids = [first].into_iter().chain(self.cluster.others(first));
-        let members: Vec<_> = ids.map(|id| (id, address(id, CLIENT_PORT).to_string())).collect();
+        let members: Vec<_> = ids
+            .map(|id| (id, address(id, CLIENT_PORT).to_string()))
+            .collect();
         let secret = Secret::from_file(self.cluster.directory.join(SECRET_FILE))?;
         let _entered = self.runtime.enter();
         let members = Remote::members_with_secret(cluster_name(), members, secret);
-        let config = timeout.into_iter().fold(ClientConfig::default(), ClientConfig::request_timeout);
-        Ok(Session { client: Client::with_config(members, config), runtime: &self.runtime })
+        let config = timeout
+            .into_iter()
+            .fold(ClientConfig::default(), ClientConfig::request_timeout);
+        Ok(Session {
+            client: Client::with_config(members, config),
+            runtime: &self.runtime,
+        })
     }
 }
 
@@ -98,10 +123,15 @@ fn statement(Step { key, action }: &Step) -> Statement {
     let sql = match action {
         Action::Read => "SELECT text FROM texts WHERE key = ?1",
         Action::Write(_) => "REPLACE INTO texts VALUES (?1, ?2)",
-        Action::Append(_) => "INSERT INTO texts VALUES (?1, ?2) ON CONFLICT DO UPDATE SET text = text || ?2",
+        Action::Append(_) => {
+            "INSERT INTO texts VALUES (?1, ?2) ON CONFLICT DO UPDATE SET text = text || ?2"
+        }
     };
     let statement = Statement::new(sql).bind(key.as_str());
-    action.apply("").into_iter().fold(statement, |statement, text| statement.bind(text.as_str()))
+    action
+        .apply("")
+        .into_iter()
+        .fold(statement, |statement, text| statement.bind(text.as_str()))
 }
 
 impl Store for Session<'_> {
@@ -110,7 +140,8 @@ impl Store for Session<'_> {
         let response = if is_read_only(steps) {
             self.runtime.block_on(self.client.query(&statements))
         } else {
-            self.runtime.block_on(self.client.execute(&Command::Transaction(statements)))
+            self.runtime
+                .block_on(self.client.execute(&Command::Transaction(statements)))
         };
         let outcome = response.map_err(|error| Failure::new(error.may_have_happened(), error))?;
         let text = |result: Rows| match result.rows.concat().pop() {
@@ -118,6 +149,10 @@ impl Store for Session<'_> {
             None => String::new(),
             Some(other) => format!("{other:?}"),
         };
-        Ok(outcome.map_err(Failure::refused)?.into_iter().map(text).collect())
+        Ok(outcome
+            .map_err(Failure::refused)?
+            .into_iter()
+            .map(text)
+            .collect())
     }
 }

@@ -53,11 +53,23 @@ impl Feed {
     /// Reads the next page from a member.
     fn read_page(&mut self, member: u64) -> Result<()> {
         let (request, mut page) = (format!("GET /changes/{}", self.position), String::new());
-        http::send(address(member, FEED_PORT), &request, "", REQUEST_TIMEOUT)?.read_to_string(&mut page)?;
+        http::send(address(member, FEED_PORT), &request, "", REQUEST_TIMEOUT)?
+            .read_to_string(&mut page)?;
         let page: serde_json::Value = serde_json::from_str(&page)?;
-        page["next"].as_str().context("the page has no position")?.clone_into(&mut self.position);
-        let statements = page["changes"].as_array().into_iter().flatten().map(|it| &it["statements"][0]);
-        self.numbers.extend(statements.filter(|it| it[0] == INSERT).filter_map(|it| it[1].as_i64()));
+        page["next"]
+            .as_str()
+            .context("the page has no position")?
+            .clone_into(&mut self.position);
+        let statements = page["changes"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|it| &it["statements"][0]);
+        self.numbers.extend(
+            statements
+                .filter(|it| it[0] == INSERT)
+                .filter_map(|it| it[1].as_i64()),
+        );
         Ok(())
     }
 }
@@ -65,62 +77,122 @@ impl Feed {
 impl Session<'_> {
     /// Returns the values that a query selects.
     fn select(&self, sql: &str) -> Result<Vec<Value>> {
-        let results = self.runtime.block_on(self.client.query(&vec![Statement::new(sql)]))??;
-        Ok(results.into_iter().flat_map(|result| result.rows.concat()).collect())
+        let results = self
+            .runtime
+            .block_on(self.client.query(&vec![Statement::new(sql)]))??;
+        Ok(results
+            .into_iter()
+            .flat_map(|result| result.rows.concat())
+            .collect())
     }
 
     fn numbers(&self, sql: &str) -> Result<Vec<i64>> {
-        let number = |value| if let Value::Integer(it) = value { Ok(it) } else { bail!("{sql}: {value:?}") };
+        let number = |value| {
+            if let Value::Integer(it) = value {
+                Ok(it)
+            } else {
+                bail!("{sql}: {value:?}")
+            }
+        };
         self.select(sql)?.into_iter().map(number).collect()
     }
 
     /// Inserts orders in 1 transaction. Returns false if the transaction was rejected.
     fn order(&self, numbers: &[i64]) -> Result<bool> {
-        let statements = numbers.iter().map(|number| Statement::new(INSERT).bind(*number)).collect();
-        Ok(self.runtime.block_on(self.client.execute(&Command::Transaction(statements)))?.is_ok())
+        let statements = numbers
+            .iter()
+            .map(|number| Statement::new(INSERT).bind(*number))
+            .collect();
+        Ok(self
+            .runtime
+            .block_on(self.client.execute(&Command::Transaction(statements)))?
+            .is_ok())
     }
 }
 
 /// Fails unless `found` has exactly the `expected` numbers, in their order.
 fn expect_same(subject: &str, found: &[i64], expected: &[i64]) -> Result<()> {
-    let same = found.iter().zip(expected).take_while(|(found, expected)| found == expected).count();
+    let same = found
+        .iter()
+        .zip(expected)
+        .take_while(|(found, expected)| found == expected)
+        .count();
     let (found, expected) = (found.get(same), expected.get(same));
-    ensure!(found == expected, "{subject}: order {same} is {found:?}, not {expected:?}");
+    ensure!(
+        found == expected,
+        "{subject}: order {same} is {found:?}, not {expected:?}"
+    );
     Ok(())
 }
 
 impl<'a> Orders<'a> {
     /// Starts the receiver of the webhook. The tables must exist.
     pub(super) fn start(connector: Arc<Connector<'a>>) -> Result<Self> {
-        let select = || connector.session(1, None)?.select("SELECT next FROM quorate_feed");
-        let Some(Value::Text(position)) = connector.cluster.retry("the start of the feed", select)?.pop()
+        let select = || {
+            connector
+                .session(1, None)?
+                .select("SELECT next FROM quorate_feed")
+        };
+        let Some(Value::Text(position)) = connector
+            .cluster
+            .retry("the start of the feed", select)?
+            .pop()
         else {
             bail!("the feed has no position");
         };
-        let (feed, webhook) = (Mutex::new(Feed { position, numbers: Vec::new() }), Webhook::start()?);
-        Ok(Self { connector, webhook, counts: Default::default(), feed, successes: Successes::default() })
+        let (feed, webhook) = (
+            Mutex::new(Feed {
+                position,
+                numbers: Vec::new(),
+            }),
+            Webhook::start()?,
+        );
+        Ok(Self {
+            connector,
+            webhook,
+            counts: Default::default(),
+            feed,
+            successes: Successes::default(),
+        })
     }
 
     /// Places orders with consecutive numbers. The client must get a response to each request, and each order must exist once.
     fn run_writer(&self, mut client: Client<'_>) -> Result<()> {
-        let (count, base) =
-            (&self.counts[client.number as usize], client.number.cast_signed() * NUMBERS_PER_WRITER);
-        let select =
-            format!("SELECT count(*) FROM orders WHERE number / {NUMBERS_PER_WRITER} = {}", client.number);
+        let (count, base) = (
+            &self.counts[client.number as usize],
+            client.number.cast_signed() * NUMBERS_PER_WRITER,
+        );
+        let select = format!(
+            "SELECT count(*) FROM orders WHERE number / {NUMBERS_PER_WRITER} = {}",
+            client.number
+        );
         while client.pace() {
-            let (members, first) =
-                (client.cluster.members(), random_member(client.cluster, &mut client.random)?);
+            let (members, first) = (
+                client.cluster.members(),
+                random_member(client.cluster, &mut client.random)?,
+            );
             let session = self.connector.session(first, Some(TIMEOUT))?;
             while client.pace() && client.cluster.members() == members {
                 let next = count.load(Relaxed) + 1;
                 if client.random.one_in(5) {
-                    ensure!(!session.order(&[base + next, 0])?, "an invalid order was accepted");
+                    ensure!(
+                        !session.order(&[base + next, 0])?,
+                        "an invalid order was accepted"
+                    );
                 }
-                ensure!(session.order(&[base + next])?, "order {} was rejected", base + next);
+                ensure!(
+                    session.order(&[base + next])?,
+                    "order {} was rejected",
+                    base + next
+                );
                 count.store(next, Relaxed);
                 self.successes.count(true);
                 let found = session.numbers(&select)?;
-                ensure!(found == [next], "writer {} finds {found:?} of its {next} orders", client.number);
+                ensure!(
+                    found == [next],
+                    "writer {} finds {found:?} of its {next} orders",
+                    client.number
+                );
                 self.successes.count(false);
             }
         }
@@ -144,7 +216,9 @@ impl Workload for Orders<'_> {
         while client.pace() {
             let member = random_member(client.cluster, &mut client.random)?;
             if let Err(error) = lock(&self.feed).read_page(member) {
-                client.cluster.log(format_args!("the feed at member {member}: {error:#}"));
+                client
+                    .cluster
+                    .log(format_args!("the feed at member {member}: {error:#}"));
             }
         }
         Ok(())
@@ -161,7 +235,10 @@ impl Workload for Orders<'_> {
             let pending = session.numbers(
                 "SELECT count(*) FROM quorate_timers UNION ALL SELECT count(*) FROM quorate_outbox",
             )?;
-            ensure!(pending == [0, 0], "{pending:?} timers and events are pending");
+            ensure!(
+                pending == [0, 0],
+                "{pending:?} timers and events are pending"
+            );
             Ok(())
         })?;
         let numbers_of = |(writer, count): (i64, &AtomicI64)| {

@@ -24,11 +24,17 @@ impl Webhook {
     }
 
     pub(super) fn start() -> Result<Self> {
-        let (listener, calls) = (TcpListener::bind(Self::address())?, Arc::new(Mutex::default()));
+        let (listener, calls) = (
+            TcpListener::bind(Self::address())?,
+            Arc::new(Mutex::default()),
+        );
         let webhook = Self(calls.clone());
         // The sender repeats a call that has failed.
         thread::spawn(move || {
-            listener.incoming().flatten().for_each(|stream| drop(receive(&stream, &calls)));
+            listener
+                .incoming()
+                .flatten()
+                .for_each(|stream| drop(receive(&stream, &calls)));
         });
         Ok(webhook)
     }
@@ -47,12 +53,18 @@ fn receive(mut stream: &TcpStream, calls: &Mutex<Vec<Call>>) -> Result<()> {
         if line.is_empty() {
             break;
         }
-        headers.extend(line.split_once(": ").map(|(name, value)| (name.to_owned(), value.to_owned())));
+        headers.extend(
+            line.split_once(": ")
+                .map(|(name, value)| (name.to_owned(), value.to_owned())),
+        );
     }
     let mut header = |name| headers.remove(name).context("a header is missing");
     let mut body = vec![0; header("content-length")?.parse()?];
     request.read_exact(&mut body)?;
-    let call = (header("idempotency-key")?, String::from_utf8(body)?.parse()?);
+    let call = (
+        header("idempotency-key")?,
+        String::from_utf8(body)?.parse()?,
+    );
     lock(calls).push(call);
     Ok(stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n")?)
 }
@@ -62,7 +74,10 @@ fn first_calls(calls: &[Call]) -> Result<Vec<i64>> {
     let (mut by_key, mut bodies) = (BTreeMap::new(), Vec::new());
     for (key, body) in calls {
         match by_key.insert(key, body) {
-            Some(earlier) => ensure!(earlier == body, "the events {earlier} and {body} have the key {key}"),
+            Some(earlier) => ensure!(
+                earlier == body,
+                "the events {earlier} and {body} have the key {key}"
+            ),
             None => bodies.push(*body),
         }
     }

@@ -32,29 +32,47 @@ struct List<'a> {
 /// Returns the first anomaly of the history.
 pub(super) fn check(operations: &[Operation], consistency: Consistency) -> Result<(), String> {
     let lists = lists(operations);
-    lists
-        .iter()
-        .try_for_each(|(key, list)| check_reads(list).map_err(|anomaly| format!("{key}: {anomaly}")))?;
+    lists.iter().try_for_each(|(key, list)| {
+        check_reads(list).map_err(|anomaly| format!("{key}: {anomaly}"))
+    })?;
     let commit_times = commit_times(operations, &lists);
     for (key, list) in &lists {
-        check_freshness(operations, &commit_times, list).map_err(|anomaly| format!("{key}: {anomaly}"))?;
+        check_freshness(operations, &commit_times, list)
+            .map_err(|anomaly| format!("{key}: {anomaly}"))?;
     }
     let mut edges: Vec<_> = lists.values().flat_map(dependencies).collect();
     if consistency == Consistency::StrictlySerializable {
         edges.extend(real_time_order(operations));
     }
-    let Some(cycle) = find_cycle(2 * operations.len(), &edges) else { return Ok(()) };
-    let names: Vec<_> = cycle.into_iter().filter_map(|node| operations.get(node)).map(name).collect();
-    Err(format!("each of these transactions precedes the next, in a cycle: {}", names.join(", ")))
+    let Some(cycle) = find_cycle(2 * operations.len(), &edges) else {
+        return Ok(());
+    };
+    let names: Vec<_> = cycle
+        .into_iter()
+        .filter_map(|node| operations.get(node))
+        .map(name)
+        .collect();
+    Err(format!(
+        "each of these transactions precedes the next, in a cycle: {}",
+        names.join(", ")
+    ))
 }
 
 fn name(operation: &Operation) -> String {
-    format!("{} at :time {}", describe(&operation.steps, operation.outcome.as_ref().ok()), operation.invoked)
+    format!(
+        "{} at :time {}",
+        describe(&operation.steps, operation.outcome.as_ref().ok()),
+        operation.invoked
+    )
 }
 
 fn lists(operations: &[Operation]) -> BTreeMap<&str, List<'_>> {
     let mut lists = BTreeMap::<_, List<'_>>::new();
-    for (transaction, operation) in operations.iter().enumerate().filter(|(_, it)| it.may_have_happened()) {
+    for (transaction, operation) in operations
+        .iter()
+        .enumerate()
+        .filter(|(_, it)| it.may_have_happened())
+    {
         for (index, step) in operation.steps.iter().enumerate() {
             let list = lists.entry(step.key.as_str()).or_default();
             if let Action::Append(value) = step.action {
@@ -75,16 +93,26 @@ fn check_reads(list: &List<'_>) -> Result<(), String> {
         return Err(format!("the reads {read:?} and {order:?} diverge"));
     }
     if let Some(value) = order.iter().find(|value| !list.appends.contains_key(value)) {
-        return Err(format!("{value} was read, but its append was refused or never sent"));
+        return Err(format!(
+            "{value} was read, but its append was refused or never sent"
+        ));
     }
     let mut seen = BTreeSet::new();
     let doubled = order.iter().find(|value| !seen.insert(**value));
-    doubled.map_or(Ok(()), |value| Err(format!("{value} was appended twice: {order:?}")))
+    doubled.map_or(Ok(()), |value| {
+        Err(format!("{value} was appended twice: {order:?}"))
+    })
 }
 
 /// Returns for each transaction the earliest time at which a client knew of its commit, or `u64::MAX`.
 fn commit_times(operations: &[Operation], lists: &BTreeMap<&str, List<'_>>) -> Vec<u64> {
-    let acknowledged = |it: &Operation| if it.outcome.is_ok() { it.completed } else { u64::MAX };
+    let acknowledged = |it: &Operation| {
+        if it.outcome.is_ok() {
+            it.completed
+        } else {
+            u64::MAX
+        }
+    };
     let mut times: Vec<_> = operations.iter().map(acknowledged).collect();
     for list in lists.values() {
         for (reader, read) in &list.reads {
@@ -97,15 +125,26 @@ fn commit_times(operations: &[Operation], lists: &BTreeMap<&str, List<'_>>) -> V
 }
 
 /// Checks that each read and each append follows all appends that were known to be committed before it began.
-fn check_freshness(operations: &[Operation], commit_times: &[u64], list: &List<'_>) -> Result<(), String> {
-    let appends = list.order.iter().enumerate().map(|(at, value)| (list.appends[value], &list.order[..at]));
+fn check_freshness(
+    operations: &[Operation],
+    commit_times: &[u64],
+    list: &List<'_>,
+) -> Result<(), String> {
+    let appends = list
+        .order
+        .iter()
+        .enumerate()
+        .map(|(at, value)| (list.appends[value], &list.order[..at]));
     for (transaction, prefix) in list.reads.iter().copied().chain(appends) {
         let operation = &operations[transaction];
         let is_missed = |(value, writer): &(&u64, &usize)| {
             commit_times[**writer] < operation.invoked && !prefix.contains(value)
         };
         if let Some((value, _)) = list.appends.iter().find(is_missed) {
-            return Err(format!("{} misses {value}, which was committed before it began", name(operation)));
+            return Err(format!(
+                "{} misses {value}, which was committed before it began",
+                name(operation)
+            ));
         }
     }
     Ok(())
@@ -116,7 +155,11 @@ fn dependencies(list: &List<'_>) -> Vec<(usize, usize)> {
     let writers: Vec<_> = list.order.iter().map(|value| list.appends[value]).collect();
     let mut edges: Vec<_> = writers.windows(2).map(|pair| (pair[0], pair[1])).collect();
     for (reader, read) in &list.reads {
-        edges.extend(writers[..read.len()].last().map(|writer| (*writer, *reader)));
+        edges.extend(
+            writers[..read.len()]
+                .last()
+                .map(|writer| (*writer, *reader)),
+        );
         edges.extend(writers.get(read.len()).map(|writer| (*reader, *writer)));
     }
     edges
@@ -125,12 +168,24 @@ fn dependencies(list: &List<'_>) -> Vec<(usize, usize)> {
 /// Returns a path from each successful transaction to each transaction that began later. The paths lead through a chain of further nodes,
 /// 1 for each response, so the number of edges is linear.
 fn real_time_order(operations: &[Operation]) -> Vec<(usize, usize)> {
-    let successful = operations.iter().enumerate().filter(|(_, operation)| operation.outcome.is_ok());
-    let mut responses: Vec<_> = successful.map(|(transaction, it)| (it.completed, transaction)).collect();
+    let successful = operations
+        .iter()
+        .enumerate()
+        .filter(|(_, operation)| operation.outcome.is_ok());
+    let mut responses: Vec<_> = successful
+        .map(|(transaction, it)| (it.completed, transaction))
+        .collect();
     responses.sort_unstable();
     let node = |rank| operations.len() + rank;
-    let mut edges: Vec<_> = (1..responses.len()).map(|rank| (node(rank - 1), node(rank))).collect();
-    edges.extend(responses.iter().enumerate().map(|(rank, (_, transaction))| (*transaction, node(rank))));
+    let mut edges: Vec<_> = (1..responses.len())
+        .map(|rank| (node(rank - 1), node(rank)))
+        .collect();
+    edges.extend(
+        responses
+            .iter()
+            .enumerate()
+            .map(|(rank, (_, transaction))| (*transaction, node(rank))),
+    );
     for (transaction, operation) in operations.iter().enumerate() {
         let earlier = responses.partition_point(|(completed, _)| *completed < operation.invoked);
         edges.extend(earlier.checked_sub(1).map(|rank| (node(rank), transaction)));
@@ -157,7 +212,11 @@ fn find_cycle(nodes: usize, edges: &[(usize, usize)]) -> Option<Vec<usize>> {
     let predecessors: BTreeMap<_, _> = remaining.map(|(from, to)| (*to, *from)).collect();
     let on_cycle = (0..nodes).fold(*predecessors.keys().next()?, |node, _| predecessors[&node]);
     let mut cycle = vec![on_cycle];
-    while let Some(node) = cycle.last().map(|node| predecessors[node]).filter(|node| *node != on_cycle) {
+    while let Some(node) = cycle
+        .last()
+        .map(|node| predecessors[node])
+        .filter(|node| *node != on_cycle)
+    {
         cycle.push(node);
     }
     cycle.reverse();

@@ -27,7 +27,10 @@ pub(crate) struct Lists<'a> {
 
 impl<'a> Lists<'a> {
     pub(crate) fn new(system: &'a dyn System) -> Self {
-        Self { history: History::new(system, "list"), consistency: system.consistency() }
+        Self {
+            history: History::new(system, "list"),
+            consistency: system.consistency(),
+        }
     }
 }
 
@@ -48,7 +51,11 @@ impl Workload for Lists<'_> {
                 let is_read = random.below(5) < 3;
                 Step {
                     key,
-                    action: if is_read { Action::Read } else { Action::Append(self.history.next_value()) },
+                    action: if is_read {
+                        Action::Read
+                    } else {
+                        Action::Append(self.history.next_value())
+                    },
                 }
             };
             (0..count).map(step).collect()
@@ -64,14 +71,19 @@ impl Workload for Lists<'_> {
     }
 
     fn read_backup(&self, cluster: &Cluster, time: &Range<Instant>) -> Result<()> {
-        self.history.read_backup(cluster, time, &self.history.all_reads())
+        self.history
+            .read_backup(cluster, time, &self.history.all_reads())
     }
 
     fn check(&self, cluster: &Cluster) -> Result<Vec<Verdict>> {
         let operations = self.history.operations();
         fs::write(cluster.directory.join("lists.edn"), edn(&operations))?;
         let result = checker::check(&operations, self.consistency).map(|()| summary(&operations));
-        Ok(vec![Verdict { checker: "lists", detects_stale_reads: true, result }])
+        Ok(vec![Verdict {
+            checker: "lists",
+            detects_stale_reads: true,
+            result,
+        }])
     }
 }
 
@@ -79,17 +91,33 @@ impl Workload for Lists<'_> {
 fn describe(steps: &[Step], reads: Option<&Vec<Vec<u64>>>) -> String {
     let describe = |(index, Step { key, action }): (usize, &Step)| match (action, reads) {
         (Action::Append(value) | Action::Write(value), _) => format!("[:append \"{key}\" {value}]"),
-        (Action::Read, Some(reads)) => format!("[:r \"{key}\" {:?}]", reads[index]).replace(',', ""),
+        (Action::Read, Some(reads)) => {
+            format!("[:r \"{key}\" {:?}]", reads[index]).replace(',', "")
+        }
         (Action::Read, None) => format!("[:r \"{key}\" nil]"),
     };
-    format!("[{}]", steps.iter().enumerate().map(describe).collect::<Vec<_>>().join(" "))
+    format!(
+        "[{}]",
+        steps
+            .iter()
+            .enumerate()
+            .map(describe)
+            .collect::<Vec<_>>()
+            .join(" ")
+    )
 }
 
 /// Returns the history in Jepsen's format.
 fn edn(operations: &[Operation]) -> String {
     let mut lines = Vec::new();
     for operation in operations {
-        let Operation { process, invoked, completed, steps, outcome } = operation;
+        let Operation {
+            process,
+            invoked,
+            completed,
+            steps,
+            outcome,
+        } = operation;
         let mut add = |time: u64, kind, reads| {
             let value = describe(steps, reads);
             lines.push((
@@ -100,9 +128,19 @@ fn edn(operations: &[Operation]) -> String {
         add(*invoked, "invoke", None);
         match outcome {
             Ok(reads) => add(*completed, "ok", Some(reads)),
-            Err(_) => add(*completed, if operation.may_have_happened() { "info" } else { "fail" }, None),
+            Err(_) => add(
+                *completed,
+                if operation.may_have_happened() {
+                    "info"
+                } else {
+                    "fail"
+                },
+                None,
+            ),
         }
     }
-    let lines = in_time_order(lines).enumerate().map(|(index, line)| format!("{{:index {index}, {line}}}"));
+    let lines = in_time_order(lines)
+        .enumerate()
+        .map(|(index, line)| format!("{{:index {index}, {line}}}"));
     lines.collect::<Vec<_>>().join("\n") + "\n"
 }

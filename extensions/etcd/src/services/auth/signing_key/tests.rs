@@ -21,9 +21,17 @@ fn original() -> State {
     let (mut accounts, root) = (Accounts::default(), || "root".to_owned());
     let password = Some(Hidden(bcrypt::hash("secret", 4).unwrap()));
     for change in [
-        AccountChange::AddUser { name: root(), password },
-        AccountChange::GrantRole { user: root(), role: root() },
-        AccountChange::Enable { key: generate("original").unwrap() },
+        AccountChange::AddUser {
+            name: root(),
+            password,
+        },
+        AccountChange::GrantRole {
+            user: root(),
+            role: root(),
+        },
+        AccountChange::Enable {
+            key: generate("original").unwrap(),
+        },
     ] {
         accounts.change(change).unwrap();
     }
@@ -37,27 +45,56 @@ async fn restored(state: &State) -> (Member, TempDir) {
     let directory = TempDir::new().unwrap();
     let mut backup = Vec::new();
     write_backup(ClusterName::new("original").unwrap(), state, &mut backup).unwrap();
-    let new = NewCluster { name: CLUSTER.to_owned(), members: vec![NodeId(1)] };
+    let new = NewCluster {
+        name: CLUSTER.to_owned(),
+        members: vec![NodeId(1)],
+    };
     let place = (NodeId(1), FileLog::open(&directory).unwrap());
-    restore_backup::<Raft, _>("original", Cursor::new(backup), &new, place, State::default()).await.unwrap();
+    restore_backup::<Raft, _>(
+        "original",
+        Cursor::new(backup),
+        &new,
+        place,
+        State::default(),
+    )
+    .await
+    .unwrap();
     let state = State::default();
     let feeds = state.watches();
-    let builder =
-        Node::builder(CLUSTER, 1, [1], state).engine::<Raft>().storage(FileLog::open(&directory).unwrap());
-    let node = builder.transport(LocalNetwork::new().transport(1)).start().unwrap();
+    let builder = Node::builder(CLUSTER, 1, [1], state)
+        .engine::<Raft>()
+        .storage(FileLog::open(&directory).unwrap());
+    let node = builder
+        .transport(LocalNetwork::new().transport(1))
+        .start()
+        .unwrap();
     node.read(|_| ()).await.unwrap();
-    (Member::new(node, feeds, &ServerConfig::default()), directory)
+    (
+        Member::new(node, feeds, &ServerConfig::default()),
+        directory,
+    )
 }
 
 /// Returns a token for `root`, signed with the key of `state`.
 fn token_of(state: &State) -> String {
-    let (since, revision) = (state.accounts.password("root").unwrap().1, state.accounts.revision());
-    let claims = Claims { user: "root".to_owned(), since, revision, ends_ms: u64::MAX };
+    let (since, revision) = (
+        state.accounts.password("root").unwrap().1,
+        state.accounts.revision(),
+    );
+    let claims = Claims {
+        user: "root".to_owned(),
+        since,
+        revision,
+        ends_ms: u64::MAX,
+    };
     claims.sign(CLUSTER, &state.accounts).unwrap()
 }
 
 async fn log_in(member: &Member) -> String {
-    member.log_in("root".to_owned(), "secret".to_owned()).await.unwrap()
+    member
+        .log_in("root".to_owned(), "secret".to_owned())
+        .await
+        .unwrap()
 }
 
 async fn is_root(member: &Member, token: &str) -> bool {
@@ -72,7 +109,10 @@ async fn token_of_another_restored_copy_is_refused() {
     let (production, _directory) = restored(&state).await;
     let token = log_in(&drill).await;
     assert!(is_root(&drill, &token).await);
-    assert!(!is_root(&production, &token).await, "before the first login");
+    assert!(
+        !is_root(&production, &token).await,
+        "before the first login"
+    );
     let production_token = log_in(&production).await;
     assert!(is_root(&production, &production_token).await);
     assert!(!is_root(&production, &token).await, "after the first login");
@@ -90,8 +130,17 @@ async fn key_after_a_late_replacement_or_another_login_is_unchanged() {
     let state = original();
     let (member, _directory) = restored(&state).await;
     let token = log_in(&member).await;
-    let (old, new) = (Hidden(*state.accounts.key().unwrap()), generate(CLUSTER).unwrap());
-    member.execute(Command::Account(Caller::Server, AccountChange::ReplaceKey { old, new })).await.unwrap();
+    let (old, new) = (
+        Hidden(*state.accounts.key().unwrap()),
+        generate(CLUSTER).unwrap(),
+    );
+    member
+        .execute(Command::Account(
+            Caller::Server,
+            AccountChange::ReplaceKey { old, new },
+        ))
+        .await
+        .unwrap();
     log_in(&member).await;
     assert!(is_root(&member, &token).await);
 }
@@ -103,9 +152,17 @@ async fn inherited_key_before_all_members_can_replace_it_stays_in_use() {
     original.snapshot().write_to(&mut bytes).unwrap();
     state.restore(&mut &bytes[..]).unwrap();
     let feeds = state.watches();
-    let builder = Node::builder(CLUSTER, 1, 1..=3, state).engine::<Raft>().storage(MemoryLog::new());
-    let node = builder.transport(LocalNetwork::new().transport(1)).start().unwrap();
+    let builder = Node::builder(CLUSTER, 1, 1..=3, state)
+        .engine::<Raft>()
+        .storage(MemoryLog::new());
+    let node = builder
+        .transport(LocalNetwork::new().transport(1))
+        .start()
+        .unwrap();
     let member = Member::new(node, feeds, &ServerConfig::default());
-    assert_eq!(member.accounts_for_signing().await.unwrap().key(), original.accounts.key());
+    assert_eq!(
+        member.accounts_for_signing().await.unwrap().key(),
+        original.accounts.key()
+    );
     assert!(is_root(&member, &token_of(&original)).await);
 }

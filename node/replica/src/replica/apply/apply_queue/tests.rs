@@ -6,7 +6,11 @@ use crate::replica::apply::retention::NO_INDEX;
 const DURABLE: Index = Index(u64::MAX);
 
 fn queue(config: NodeConfig, apply_bytes_max: usize, applied: Index) -> ApplyQueue {
-    let config = NodeConfig { apply_bytes_max, apply_ahead_bytes_max: 100, ..config };
+    let config = NodeConfig {
+        apply_bytes_max,
+        apply_ahead_bytes_max: 100,
+        ..config
+    };
     ApplyQueue::new(&Arc::new(config), applied)
 }
 
@@ -24,21 +28,34 @@ fn snapshot_after_byte_limit_is_due_and_retains_tail() {
     assert!(!queue.begin_snapshot_if_due());
     queue.dispatch(1 << 20, DURABLE);
     assert!(queue.begin_snapshot_if_due());
-    assert!(!queue.begin_snapshot_if_due(), "only 1 snapshot is in progress at a time");
+    assert!(
+        !queue.begin_snapshot_if_due(),
+        "only 1 snapshot is in progress at a time"
+    );
     assert_eq!(queue.keep_from(Index(8), NO_INDEX), Index(6));
     assert_eq!(
         queue.keep_from(Index(8), Index(7)),
         Index(4),
         "a lagging member needs entry 7, and earlier entries in flight may be lost"
     );
-    assert_eq!(queue.keep_from(Index(8), Index(2)), Index(3), "`keep_bytes_max` limits the retention");
+    assert_eq!(
+        queue.keep_from(Index(8), Index(2)),
+        Index(3),
+        "`keep_bytes_max` limits the retention"
+    );
     queue.end_snapshot();
-    assert!(!queue.begin_snapshot_if_due(), "a snapshot resets the counters");
+    assert!(
+        !queue.begin_snapshot_if_due(),
+        "a snapshot resets the counters"
+    );
 }
 
 #[test]
 fn snapshot_every_entries_zero_disables_entry_trigger() {
-    let config = NodeConfig { snapshot_every_entries: 0, ..NodeConfig::default() };
+    let config = NodeConfig {
+        snapshot_every_entries: 0,
+        ..NodeConfig::default()
+    };
     let mut queue = queue(config, usize::MAX, Index::ZERO);
     assert!(!queue.begin_snapshot_if_due(), "nothing has happened yet");
     queue.dispatch(1 << 20, DURABLE);
@@ -61,7 +78,10 @@ fn log_offsets_entry_triggered_snapshots_stay_bounded() {
         (0..100).for_each(|_| queue.dispatch(1_000, DURABLE));
         assert!(queue.begin_snapshot_if_due());
         assert_eq!(queue.keep_from(Index(index), NO_INDEX), Index(index - 10));
-        assert_eq!(queue.keep_from(Index(index), Index(index - 20)), Index(index - 31));
+        assert_eq!(
+            queue.keep_from(Index(index), Index(index - 20)),
+            Index(index - 31)
+        );
         assert_eq!(queue.keep_from(Index(index), Index(1)), Index(index - 50));
         queue.end_snapshot();
         assert!(queue.usual_offsets.count() + queue.lagging_offsets.count() <= 11 + 51);
@@ -92,12 +112,18 @@ fn dispatch_during_restore_waits() {
     assert!(queue.has_capacity());
     assert_eq!(queue.next(), Index(91));
     queue.skip_to(Index(90));
-    assert!(queue.has_capacity(), "entry 90 is already applied, so no restore will be reported");
+    assert!(
+        queue.has_capacity(),
+        "entry 90 is already applied, so no restore will be reported"
+    );
 }
 
 #[test]
 fn run_ahead_over_budget_or_snapshot_due_waits() {
-    let config = NodeConfig { snapshot_every_entries: 4, ..NodeConfig::default() };
+    let config = NodeConfig {
+        snapshot_every_entries: 4,
+        ..NodeConfig::default()
+    };
     let mut queue = queue(config, usize::MAX, Index::ZERO);
     queue.dispatch(60, Index(1));
     queue.dispatch(60, Index(1));
@@ -117,7 +143,10 @@ fn first_snapshot_failed_is_not_retried_at_once() {
     let mut queue = queue(NodeConfig::default(), usize::MAX, Index::ZERO);
     queue.guard_first_entry(Index::ZERO);
     queue.replace_first_entry();
-    assert!(!queue.begin_snapshot_if_due(), "no entry has been dispatched yet");
+    assert!(
+        !queue.begin_snapshot_if_due(),
+        "no entry has been dispatched yet"
+    );
     queue.dispatch(60, DURABLE);
     assert!(queue.begin_snapshot_if_due());
     queue.end_snapshot();
@@ -160,7 +189,16 @@ fn snapshot_interval_after_large_snapshot_grows_with_its_size() {
     };
     assert_eq!(mebibytes_until_due(NodeConfig::default(), 10), Some(64));
     assert_eq!(mebibytes_until_due(NodeConfig::default(), 640), Some(640));
-    assert_eq!(mebibytes_until_due(NodeConfig::default().snapshot_every_entries(3), 640), Some(30));
-    assert_eq!(mebibytes_until_due(NodeConfig::default().snapshot_every_bytes(1 << 20), 60), Some(1));
-    assert_eq!(mebibytes_until_due(NodeConfig::default().snapshot_interval_grows(false), 640), Some(64));
+    assert_eq!(
+        mebibytes_until_due(NodeConfig::default().snapshot_every_entries(3), 640),
+        Some(30)
+    );
+    assert_eq!(
+        mebibytes_until_due(NodeConfig::default().snapshot_every_bytes(1 << 20), 60),
+        Some(1)
+    );
+    assert_eq!(
+        mebibytes_until_due(NodeConfig::default().snapshot_interval_grows(false), 640),
+        Some(64)
+    );
 }

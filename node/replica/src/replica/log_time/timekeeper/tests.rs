@@ -18,7 +18,12 @@ struct Cluster {
 impl Cluster {
     fn new(voters: u64, own_offset: i64) -> Self {
         let members = Membership::of_voters((1..=voters).map(NodeId)).unwrap();
-        Self { timekeeper: Timekeeper::default(), members, now: Time(5_000_000_000), own_offset }
+        Self {
+            timekeeper: Timekeeper::default(),
+            members,
+            now: Time(5_000_000_000),
+            own_offset,
+        }
     }
 
     fn real_time(&self) -> LogTime {
@@ -34,13 +39,15 @@ impl Cluster {
             wall: wall.map(|offset| self.wall(offset)),
             log: log.map(|offset| self.wall(offset)),
         };
-        self.timekeeper.record_reading(NodeId(from), self.now, self.now, reading);
+        self.timekeeper
+            .record_reading(NodeId(from), self.now, self.now, reading);
     }
 
     fn advance(&mut self, time: Duration) {
         self.now = self.now + time;
         let wall = self.wall(self.own_offset);
-        self.timekeeper.advance(self.now, wall, &self.members, NodeId(1), SECOND);
+        self.timekeeper
+            .advance(self.now, wall, &self.members, NodeId(1), SECOND);
     }
 
     /// Returns the offset of log time from real time, in milliseconds.
@@ -103,7 +110,10 @@ fn report_before_settling_resets_log_time() {
         cluster.advance(CORRECTION_INTERVAL);
         assert_eq!(cluster.log_offset(), Some(log_offset));
         assert_eq!(
-            cluster.timekeeper.reading(cluster.now, cluster.real_time()).log,
+            cluster
+                .timekeeper
+                .reading(cluster.now, cluster.real_time())
+                .log,
             None,
             "log time is not reported before it has settled"
         );
@@ -135,13 +145,23 @@ fn slow_round_trip_causes_no_skew() {
         for _ in 0..2 {
             let asked = cluster.now;
             cluster.now = asked + responded_after;
-            let reading = ClockReading { wall: Some(cluster.wall(0)), log: Some(cluster.wall(0)) };
+            let reading = ClockReading {
+                wall: Some(cluster.wall(0)),
+                log: Some(cluster.wall(0)),
+            };
             cluster.now = asked + LONG;
             [2, 3].into_iter().for_each(|node| {
-                cluster.timekeeper.record_reading(NodeId(node), asked, cluster.now, reading);
+                cluster
+                    .timekeeper
+                    .record_reading(NodeId(node), asked, cluster.now, reading);
             });
             let (wall, members) = (cluster.wall(0), &cluster.members);
-            assert_eq!(cluster.timekeeper.skews(cluster.now, wall, members, NodeId(2)), Some((0, 0)));
+            assert_eq!(
+                cluster
+                    .timekeeper
+                    .skews(cluster.now, wall, members, NodeId(2)),
+                Some((0, 0))
+            );
             cluster.advance(CORRECTION_INTERVAL);
             assert_eq!(cluster.log_offset(), Some(0));
         }
@@ -151,13 +171,18 @@ fn slow_round_trip_causes_no_skew() {
 #[test]
 fn voters_without_clock_reports_are_not_awaited() {
     let mut cluster = Cluster::new(3, 7);
-    [2, 3].into_iter().for_each(|node| cluster.record_reading(node, None, None));
+    [2, 3]
+        .into_iter()
+        .for_each(|node| cluster.record_reading(node, None, None));
     cluster.advance(SECOND);
     assert_eq!(cluster.log_offset(), Some(7));
     let reading = cluster.timekeeper.reading(cluster.now, cluster.wall(7));
     assert_eq!(
         reading,
-        ClockReading { wall: Some(cluster.wall(7)), log: None },
+        ClockReading {
+            wall: Some(cluster.wall(7)),
+            log: None
+        },
         "log time is based on a single clock"
     );
 }
@@ -169,13 +194,19 @@ fn log_time_after_clock_jump_slews_by_10_percent() {
         let advance = |cluster: &mut Cluster| {
             cluster.own_offset = jump;
             let log = cluster.log_offset();
-            [2, 3].into_iter().for_each(|node| cluster.record_reading(node, Some(jump), log));
+            [2, 3]
+                .into_iter()
+                .for_each(|node| cluster.record_reading(node, Some(jump), log));
             cluster.advance(100 * SECOND);
         };
         advance(&mut cluster);
         assert_eq!(cluster.log_offset(), Some(jump.signum() * 10_000));
         (0..500).for_each(|_| advance(&mut cluster));
-        assert_eq!(cluster.log_offset(), Some(jump), "log time converges to the wall clocks");
+        assert_eq!(
+            cluster.log_offset(),
+            Some(jump),
+            "log time converges to the wall clocks"
+        );
     }
 }
 
@@ -184,9 +215,15 @@ fn restarted_node_adopts_log_time_of_peers() {
     let month = LogTime(BEGIN - 30 * 24 * 3_600_000);
     let mut cluster = Cluster::new(3, 0);
     cluster.timekeeper.observe(cluster.now, month);
-    [2, 3].into_iter().for_each(|node| cluster.record_reading(node, Some(0), None));
+    [2, 3]
+        .into_iter()
+        .for_each(|node| cluster.record_reading(node, Some(0), None));
     cluster.advance(SECOND);
-    assert_eq!(cluster.log_offset(), Some(0), "all members were down for a month");
+    assert_eq!(
+        cluster.log_offset(),
+        Some(0),
+        "all members were down for a month"
+    );
     // The wall clocks of a majority became wrong while other members kept running.
     let mut cluster = Cluster::new(3, HOUR);
     cluster.record_reading(2, Some(HOUR), Some(20));
@@ -200,7 +237,11 @@ fn unset_clock_is_ignored_and_late_set_clock_steps_time() {
     let cluster = Cluster::settled(&[0, unset]);
     assert_eq!(cluster.log_offset(), Some(0));
     let mut cluster = Cluster::settled(&[unset, unset, unset]);
-    assert_eq!(cluster.log_offset(), Some(unset), "an unset clock is the last resort");
+    assert_eq!(
+        cluster.log_offset(),
+        Some(unset),
+        "an unset clock is the last resort"
+    );
     cluster.own_offset = 0;
     cluster.record_reading(2, Some(4), None);
     cluster.advance(SECOND);
@@ -211,13 +252,17 @@ fn unset_clock_is_ignored_and_late_set_clock_steps_time() {
 #[test]
 fn log_time_far_ahead_in_log_continues_from_there() {
     let mut cluster = Cluster::settled(&[0, 0, 0]);
-    cluster.timekeeper.observe(cluster.now, cluster.wall(TEN_YEARS));
+    cluster
+        .timekeeper
+        .observe(cluster.now, cluster.wall(TEN_YEARS));
     assert_eq!(cluster.log_offset(), Some(TEN_YEARS));
     cluster.advance(100 * SECOND);
     assert_eq!(cluster.log_offset(), Some(TEN_YEARS - 10_000));
     // The time may also come from a snapshot, before the first correction.
     let mut cluster = Cluster::new(1, 0);
-    cluster.timekeeper.observe(cluster.now, cluster.wall(TEN_YEARS));
+    cluster
+        .timekeeper
+        .observe(cluster.now, cluster.wall(TEN_YEARS));
     cluster.advance(SECOND);
     cluster.advance(100 * SECOND);
     assert_eq!(cluster.log_offset(), Some(TEN_YEARS - 11_000));
@@ -226,7 +271,9 @@ fn log_time_far_ahead_in_log_continues_from_there() {
 #[test]
 fn suspended_member_adopts_log_time_of_majority() {
     let mut cluster = Cluster::settled(&[0, 0, 0]);
-    [2, 3].into_iter().for_each(|node| cluster.record_reading(node, Some(HOUR), Some(HOUR)));
+    [2, 3]
+        .into_iter()
+        .for_each(|node| cluster.record_reading(node, Some(HOUR), Some(HOUR)));
     cluster.own_offset = HOUR;
     cluster.advance(SECOND);
     assert_eq!(cluster.log_offset(), Some(HOUR));
@@ -237,12 +284,18 @@ fn skews_with_three_clocks_identify_wrong_clock() {
     let skews = |clocks: &[i64]| {
         let mut cluster = Cluster::settled(clocks);
         let wall = cluster.wall(clocks[0]);
-        cluster.timekeeper.skews(cluster.now, wall, &cluster.members, NodeId(2))
+        cluster
+            .timekeeper
+            .skews(cluster.now, wall, &cluster.members, NodeId(2))
     };
     assert_eq!(skews(&[HOUR, 5, 0]), Some((HOUR - 5, 0)));
     assert_eq!(skews(&[-HOUR, HOUR, 0]), Some((-HOUR, HOUR)));
     assert_eq!(skews(&[0, 0, HOUR]), Some((0, 0)));
-    assert_eq!(skews(&[HOUR, 0]), None, "2 clocks cannot show which clock is wrong");
+    assert_eq!(
+        skews(&[HOUR, 0]),
+        None,
+        "2 clocks cannot show which clock is wrong"
+    );
 }
 
 proptest::proptest! {

@@ -79,8 +79,21 @@ impl<O> Members<O> {
         effective: &Membership,
         cx: &mut Context,
     ) {
-        let ProposalId { node, incarnation, sequence } = request;
-        self.admin.dedup.record_outcome(request, outcome.clone(), effective);
-        cx.send(node, PeerMessage::AdminRequestEnded { incarnation, sequence, outcome });
+        let ProposalId {
+            node,
+            incarnation,
+            sequence,
+        } = request;
+        self.admin
+            .dedup
+            .record_outcome(request, outcome.clone(), effective);
+        cx.send(
+            node,
+            PeerMessage::AdminRequestEnded {
+                incarnation,
+                sequence,
+                outcome,
+            },
+        );
     }
 }

@@ -60,7 +60,11 @@ impl QuorumChecks {
     }
 
     pub(crate) fn next_deadline(&self) -> Time {
-        self.checks.iter().map(|check| check.probe_at).min().unwrap_or(Time::MAX)
+        self.checks
+            .iter()
+            .map(|check| check.probe_at)
+            .min()
+            .unwrap_or(Time::MAX)
     }
 
     /// Creates the check for a request that has just arrived.
@@ -95,7 +99,10 @@ impl QuorumChecks {
         if cx.now >= check.probe_at {
             check.probe_at = cx.now + cx.config.heartbeat;
             self.last_probe = Time(cx.now.max(self.last_probe).0.saturating_add(1));
-            let probe = ClockMessage::Query { incarnation: cx.identity.incarnation, asked: self.last_probe };
+            let probe = ClockMessage::Query {
+                incarnation: cx.identity.incarnation,
+                asked: self.last_probe,
+            };
             for voter in check.outstanding(current, next, cx.identity.node) {
                 cx.send(voter, PeerMessage::Clocks(probe));
             }
@@ -106,7 +113,12 @@ impl QuorumChecks {
 
     /// Counts a message about clocks, if it responds to a query that was sent after a request arrived.
     pub(crate) fn receive(&mut self, from: NodeId, message: ClockMessage, cx: &Context) {
-        let ClockMessage::Reading { incarnation, asked, .. } = message else { return };
+        let ClockMessage::Reading {
+            incarnation, asked, ..
+        } = message
+        else {
+            return;
+        };
         for check in &mut self.checks {
             let is_fresh = incarnation == cx.identity.incarnation && asked > check.stale_until;
             if is_fresh && !check.responded.contains(&from) {
@@ -120,9 +132,14 @@ impl QuorumCheck {
     /// Returns the new voters that have not responded. A node that is not a member yet needs no probe, because it votes only after it has
     /// caught up.
     fn outstanding(&self, current: &Membership, next: &Membership, leader: NodeId) -> Vec<NodeId> {
-        let is_outstanding =
-            |voter: &NodeId| *voter != leader && current.contains(*voter) && !self.responded.contains(voter);
-        next.voters().iter().copied().filter(is_outstanding).collect()
+        let is_outstanding = |voter: &NodeId| {
+            *voter != leader && current.contains(*voter) && !self.responded.contains(voter)
+        };
+        next.voters()
+            .iter()
+            .copied()
+            .filter(is_outstanding)
+            .collect()
     }
 
     /// Decides whether the change to `next` may begin. A voter counts if it has responded to a probe and the engine has contact with it.
@@ -145,16 +162,23 @@ impl QuorumCheck {
             }
         }
         // Number of new voters that may be unreachable without losing the quorum.
-        let failures_max = voters.len().saturating_sub(quorum_size(engine, voters.len()));
+        let failures_max = voters
+            .len()
+            .saturating_sub(quorum_size(engine, voters.len()));
         if unreachable.len() + undecided + learners.len() <= failures_max {
             return Verdict::Confirmed;
         }
         if unreachable.len() > failures_max {
             return Verdict::Failed(AdminOutcome::Refused(refusal(&unreachable, voters)));
         }
-        match learners.first().filter(|_| unreachable.len() + learners.len() > failures_max) {
+        match learners
+            .first()
+            .filter(|_| unreachable.len() + learners.len() > failures_max)
+        {
             Some(&learner) if waited >= timeout.saturating_mul(LEARNER_TIMEOUTS) => {
-                Verdict::Failed(AdminOutcome::Refused(Refusal::NotCaughtUp(learner).to_string()))
+                Verdict::Failed(AdminOutcome::Refused(
+                    Refusal::NotCaughtUp(learner).to_string(),
+                ))
             }
             None if waited >= timeout => Verdict::Failed(AdminOutcome::NotTaken),
             _ => Verdict::Pending,
@@ -166,14 +190,21 @@ impl QuorumCheck {
 fn quorum_size(engine: &impl Engine, voters: usize) -> usize {
     let configured = engine.commit_quorum();
     let exceeds_majority = configured > majority(engine.membership().voters().len());
-    majority(voters).max(if exceeds_majority { configured.min(voters) } else { 0 })
+    majority(voters).max(if exceeds_majority {
+        configured.min(voters)
+    } else {
+        0
+    })
 }
 
 /// Returns the error message for a change whose new `voters` have no reachable majority.
 fn refusal(unreachable: &[NodeId], voters: &[NodeId]) -> String {
     let unreachable_ids = names(unreachable);
-    let (node, does, pronoun) =
-        if unreachable.len() == 1 { ("node", "does", "it") } else { ("nodes", "do", "them") };
+    let (node, does, pronoun) = if unreachable.len() == 1 {
+        ("node", "does", "it")
+    } else {
+        ("nodes", "do", "them")
+    };
     let problem = format!(
         "{node} {unreachable_ids} {does} not answer, and without {pronoun} the voters that this leaves ({}) have no majority: nothing could \
          be decided any more; start {node} {unreachable_ids} first, or remove {pronoun} instead",

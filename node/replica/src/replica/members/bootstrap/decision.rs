@@ -23,7 +23,9 @@ pub(crate) struct BootstrapDecision {
 
 impl<O: Clone> Bootstrap<O> {
     fn hellos(&self) -> impl Iterator<Item = Option<&Hello>> {
-        self.responded.values().map(|response| response.hello.as_ref())
+        self.responded
+            .values()
+            .map(|response| response.hello.as_ref())
     }
 
     /// Returns the initial members whose initial state differs from this node's state. `checksum` is the checksum of this node's state.
@@ -38,13 +40,20 @@ impl<O: Clone> Bootstrap<O> {
                 .zip(self.checksums.get(member))
                 .is_some_and(|(own_checksum, other)| own_checksum != *other),
         };
-        let responses = self.responded.iter().map(|(member, response)| (*member, response.hello));
-        responses.filter(differs).map(|(member, _)| member).collect()
+        let responses = self
+            .responded
+            .iter()
+            .map(|(member, response)| (*member, response.hello));
+        responses
+            .filter(differs)
+            .map(|(member, _)| member)
+            .collect()
     }
 
     /// Returns whether all members that have responded are also bootstrapping, and support cluster IDs.
     pub(super) fn all_know_cluster_ids(&self) -> bool {
-        self.hellos().all(|hello| hello.is_some_and(|hello| hello.initial.is_some()))
+        self.hellos()
+            .all(|hello| hello.is_some_and(|hello| hello.initial.is_some()))
     }
 
     /// Returns the members that have responded but are not ready.
@@ -65,12 +74,24 @@ impl<O: Clone> Bootstrap<O> {
     }
 
     /// Returns the decision, if it can be made. All of `members` must have responded with the same state.
-    pub(super) fn decision(&self, identity: &Identity, members: Membership) -> Option<BootstrapDecision> {
+    pub(super) fn decision(
+        &self,
+        identity: &Identity,
+        members: Membership,
+    ) -> Option<BootstrapDecision> {
         let origin = match self.hellos().find_map(|hello| hello?.origin) {
-            Some(origin) => Some(Origin { initial: origin.initial.map(|_| self.state), ..origin }),
+            Some(origin) => Some(Origin {
+                initial: origin.initial.map(|_| self.state),
+                ..origin
+            }),
             None if !self.all_know_cluster_ids() => None,
             None if self.unready().next().is_some() => return None,
-            None => Some(Origin::of_bootstrap(identity, &members, self.state, self.lineage)),
+            None => Some(Origin::of_bootstrap(
+                identity,
+                &members,
+                self.state,
+                self.lineage,
+            )),
         };
         Some(BootstrapDecision { members, origin })
     }

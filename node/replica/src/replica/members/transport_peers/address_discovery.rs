@@ -66,19 +66,25 @@ impl AddressDiscovery {
 
     /// Returns the address at which `node` is connected.
     pub(crate) fn connected_address(&self, node: NodeId) -> Option<&str> {
-        self.known.get(&node).filter(|_| self.reachable.contains(&node)).map(String::as_str)
+        self.known
+            .get(&node)
+            .filter(|_| self.reachable.contains(&node))
+            .map(String::as_str)
     }
 
     /// Returns whether no query is needed while this node has a leader.
     pub(crate) fn is_steady(&self, members: &Membership, cx: &Context) -> bool {
-        let has_all = || self.leaderless_since.is_none() && !self.lacks_any(members, cx.identity.node);
+        let has_all =
+            || self.leaderless_since.is_none() && !self.lacks_any(members, cx.identity.node);
         !self.have_connections_changed && (self.reachable.is_empty() || has_all())
     }
 
     /// Returns whether the membership is empty, or the address of another member is unknown.
     fn lacks_any(&self, members: &Membership, me: NodeId) -> bool {
         members.members().next().is_none()
-            || members.members().any(|node| node != me && self.lacks(members, node))
+            || members
+                .members()
+                .any(|node| node != me && self.lacks(members, node))
     }
 
     /// Returns whether the address of `node` is unknown.
@@ -90,9 +96,17 @@ impl AddressDiscovery {
 impl AddressDiscovery {
     /// Records the transport's current connections.
     pub(crate) fn connections_changed(&mut self, now: Time, connections: &[PeerConnection]) {
-        let found = || connections.iter().filter(|connection| !connection.address.is_empty());
-        self.known = found().map(|found| (found.peer, found.address.to_string())).collect();
-        let open = found().filter(|found| found.reach == ConnectionState::Open).map(|found| found.peer);
+        let found = || {
+            connections
+                .iter()
+                .filter(|connection| !connection.address.is_empty())
+        };
+        self.known = found()
+            .map(|found| (found.peer, found.address.to_string()))
+            .collect();
+        let open = found()
+            .filter(|found| found.reach == ConnectionState::Open)
+            .map(|found| found.peer);
         let before = std::mem::replace(&mut self.reachable, open.collect());
         // A peer that reconnects may be a new incarnation at a new address.
         self.have_connections_changed = true;
@@ -113,8 +127,11 @@ impl AddressDiscovery {
             Some(_) => None,
             None => Some(self.leaderless_since.unwrap_or(cx.now)),
         };
-        let from =
-            if is_urgent { Some(cx.now) } else { self.leaderless_since.map(|since| since + timeout * 2) };
+        let from = if is_urgent {
+            Some(cx.now)
+        } else {
+            self.leaderless_since.map(|since| since + timeout * 2)
+        };
         let Some(from) = from else { return };
         self.deadline = from.max(self.query_at);
         if self.deadline <= cx.now {
@@ -131,14 +148,22 @@ impl TransportPeers {
     /// Responds to a request for the members' addresses.
     pub(crate) fn send_addresses(&self, to: NodeId, members: &Membership, cx: &mut Context) {
         let known = &self.discovery.known;
-        let found = members.members().filter_map(|node| Some((node, known.get(&node)?)));
+        let found = members
+            .members()
+            .filter_map(|node| Some((node, known.get(&node)?)));
         // The address of a live connection is more recent than the address in the log.
         let members = found.fold(without_stores(members), |members, (node, address)| {
-            members.clone().with_address(node, address).unwrap_or(members)
+            members
+                .clone()
+                .with_address(node, address)
+                .unwrap_or(members)
         });
         // For itself, this node reports only its advertised address.
         let own = self.records.own.as_deref().unwrap_or_default();
-        let members = members.clone().with_address(cx.identity.node, own).unwrap_or(members);
+        let members = members
+            .clone()
+            .with_address(cx.identity.node, own)
+            .unwrap_or(members);
         cx.send(to, PeerMessage::Members(members));
     }
 
@@ -157,7 +182,8 @@ impl TransportPeers {
                 && self.discovery.lacks(members, node)
             {
                 self.discovery.known.insert(node, address.to_owned());
-                cx.actions.push(Action::SetAddress(node, Some(address.to_owned())));
+                cx.actions
+                    .push(Action::SetAddress(node, Some(address.to_owned())));
             }
         }
     }

@@ -74,7 +74,12 @@ impl AddressRecords {
 
     /// Returns whether the recorded leadership is current, and no leadership transfer is deferred.
     pub(crate) fn is_steady(&self, cx: &Context) -> bool {
-        self.generation == if cx.leads() { cx.engine_status.generation } else { Generation::ZERO }
+        self.generation
+            == if cx.leads() {
+                cx.engine_status.generation
+            } else {
+                Generation::ZERO
+            }
             && !self.has_deferred_transfer
     }
 
@@ -111,7 +116,13 @@ impl AddressRecords {
     pub(crate) fn record_report(&mut self, from: NodeId, me: NodeId, members: &Membership) {
         if self.generation != Generation::ZERO && members.contains(me) {
             let address = |node| members.address(node).map(str::to_owned);
-            self.reports.insert(from, AddressReport { own: address(from), reaches_us_at: address(me) });
+            self.reports.insert(
+                from,
+                AddressReport {
+                    own: address(from),
+                    reaches_us_at: address(me),
+                },
+            );
             self.deadline = Time::ZERO;
         }
     }
@@ -150,7 +161,9 @@ impl AddressRecords {
             self.deadline = match outcome {
                 AdminOutcome::Done => cx.now,
                 AdminOutcome::NotTaken => cx.now + timing.heartbeat,
-                AdminOutcome::Refused(_) | AdminOutcome::Unknown => cx.now + timing.election_timeout_max,
+                AdminOutcome::Refused(_) | AdminOutcome::Unknown => {
+                    cx.now + timing.election_timeout_max
+                }
             };
         }
     }
@@ -172,7 +185,9 @@ impl<O> Members<O> {
         if records.is_writing || self.ask_for_addresses(effective, cx) || effective.is_joint() {
             return None;
         }
-        let new = effective.members().filter_map(|node| Some((node, self.new_address(node, effective, cx)?)));
+        let new = effective
+            .members()
+            .filter_map(|node| Some((node, self.new_address(node, effective, cx)?)));
         let new: Vec<(NodeId, &str)> = new.collect();
         let updated = with_new_addresses(effective, &new)?;
         let yields_to_admin = self.admin.is_busy();
@@ -189,13 +204,19 @@ impl<O> Members<O> {
     /// never respond.
     fn ask_for_addresses(&mut self, effective: &Membership, cx: &mut Context) -> bool {
         let (me, timeout) = (cx.identity.node, cx.config.election_timeout_max);
-        let (discovery, versions, records) = (&self.peers.discovery, &self.versions, &mut self.peers.records);
+        let (discovery, versions, records) = (
+            &self.peers.discovery,
+            &self.versions,
+            &mut self.peers.records,
+        );
         let is_own_unconfirmed = records.own.is_some()
-            && (effective.address(me) != records.own.as_deref() || effective.moves_from(me).is_some());
+            && (effective.address(me) != records.own.as_deref()
+                || effective.moves_from(me).is_some());
         let needs_query = |peer: &NodeId| {
             !versions.has_sent_version(*peer)
                 || !records.reports.contains_key(peer)
-                    && (is_own_unconfirmed || effective.address(*peer) != discovery.connected_address(*peer))
+                    && (is_own_unconfirmed
+                        || effective.address(*peer) != discovery.connected_address(*peer))
         };
         let to_query: Vec<NodeId> = discovery
             .connected_peers()
@@ -224,7 +245,12 @@ impl<O> Members<O> {
         let (me, records) = (cx.identity.node, &self.peers.records);
         let actual = if node == me {
             let own = records.own.as_deref();
-            own.filter(|_| records.reports.values().any(|report| report.reaches_us_at.as_deref() == own))
+            own.filter(|_| {
+                records
+                    .reports
+                    .values()
+                    .any(|report| report.reaches_us_at.as_deref() == own)
+            })
         } else {
             self.peers.discovery.connected_address(node)
         };
@@ -232,12 +258,16 @@ impl<O> Members<O> {
         if effective.address(node) == Some(actual) {
             return former.map(|_| actual); // the announced move has happened
         }
-        let is_self_reported = node == me || records.reports.get(&node)?.own.as_deref() == Some(actual);
-        let is_announced =
-            records.announced.get(&node).is_some_and(|to| effective.address(node) == Some(to.as_str()));
+        let is_self_reported =
+            node == me || records.reports.get(&node)?.own.as_deref() == Some(actual);
+        let is_announced = records
+            .announced
+            .get(&node)
+            .is_some_and(|to| effective.address(node) == Some(to.as_str()));
         let is_still_there =
             is_announced || former.is_some_and(|former| former.is_empty() || former == actual);
-        let has_sent_version = |voter: &NodeId| *voter == me || self.versions.has_sent_version(*voter);
+        let has_sent_version =
+            |voter: &NodeId| *voter == me || self.versions.has_sent_version(*voter);
         (is_self_reported && !is_still_there && effective.voters().iter().all(has_sent_version))
             .then_some(actual)
     }
@@ -245,7 +275,12 @@ impl<O> Members<O> {
 
 impl TransportPeers {
     /// Returns the membership `target` that an operator requests, with the former address of each member that is about to move.
-    pub(crate) fn with_moves(&mut self, target: Membership, before: &Membership, cx: &Context) -> Membership {
+    pub(crate) fn with_moves(
+        &mut self,
+        target: Membership,
+        before: &Membership,
+        cx: &Context,
+    ) -> Membership {
         if !self.discovery.has_addresses() {
             return target;
         }
@@ -254,13 +289,22 @@ impl TransportPeers {
             |(peer, since): (&NodeId, &Time)| before.contains(*peer) && *since + timeout <= cx.now;
         // Members of release 0.1.0 would dial the new address in vain until the member has moved.
         if records.no_response_since.iter().any(runs_old_release) {
-            let new = target.members().filter(|node| target.address(*node) != before.address(*node));
-            records.announced.extend(new.filter_map(|node| Some((node, target.address(node)?.to_owned()))));
+            let new = target
+                .members()
+                .filter(|node| target.address(*node) != before.address(*node));
+            records
+                .announced
+                .extend(new.filter_map(|node| Some((node, target.address(node)?.to_owned()))));
             return target;
         }
-        let remaining: Vec<NodeId> = target.members().filter(|node| before.contains(*node)).collect();
+        let remaining: Vec<NodeId> = target
+            .members()
+            .filter(|node| before.contains(*node))
+            .collect();
         remaining.into_iter().fold(target, |target, node| {
-            let Some(to) = target.address(node) else { return target };
+            let Some(to) = target.address(node) else {
+                return target;
+            };
             let former = match before.address(node) {
                 Some(address) if address == to => before.moves_from(node),
                 _ => Some(self.current_address(node, before, cx)).filter(|former| *former != to),
@@ -274,23 +318,41 @@ impl TransportPeers {
     }
 
     /// Returns the current address of a member that is about to move, or an empty string if it is unknown.
-    fn current_address<'a>(&'a self, node: NodeId, logged: &'a Membership, cx: &Context) -> &'a str {
-        let own = self.records.own.as_deref().filter(|_| node == cx.identity.node);
+    fn current_address<'a>(
+        &'a self,
+        node: NodeId,
+        logged: &'a Membership,
+        cx: &Context,
+    ) -> &'a str {
+        let own = self
+            .records
+            .own
+            .as_deref()
+            .filter(|_| node == cx.identity.node);
         let actual = own.or_else(|| self.discovery.connected_address(node));
-        actual.or_else(|| logged.moves_from(node)).or_else(|| logged.address(node)).unwrap_or_default()
+        actual
+            .or_else(|| logged.moves_from(node))
+            .or_else(|| logged.address(node))
+            .unwrap_or_default()
     }
 }
 
 /// Returns `members` with the `new` addresses, or `None` if nothing changes. Skips an address that another member has.
 fn with_new_addresses(members: &Membership, new: &[(NodeId, &str)]) -> Option<Membership> {
-    let set =
-        |to: &Membership, (node, address): &(NodeId, &str)| to.clone().with_address(*node, address).ok();
-    let all = new.iter().try_fold(members.clone(), |updated, address_change| set(&updated, address_change));
+    let set = |to: &Membership, (node, address): &(NodeId, &str)| {
+        to.clone().with_address(*node, address).ok()
+    };
+    let all = new
+        .iter()
+        .try_fold(members.clone(), |updated, address_change| {
+            set(&updated, address_change)
+        });
     // Try all addresses at once first, because members may have swapped addresses.
     let all = all.filter(|all| check_addresses(all, members).is_ok());
     let one_by_one = || {
         new.iter().fold(members.clone(), |updated, address_change| {
-            let next = set(&updated, address_change).filter(|next| check_addresses(next, &updated).is_ok());
+            let next = set(&updated, address_change)
+                .filter(|next| check_addresses(next, &updated).is_ok());
             next.unwrap_or(updated)
         })
     };

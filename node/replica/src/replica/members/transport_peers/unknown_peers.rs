@@ -30,9 +30,17 @@ impl UnknownPeers {
 
     /// Removes the added peers that are not members, once this node follows a leader that its membership lists.
     pub(crate) fn review(&mut self, members: &Membership, cx: &mut Context) {
-        if cx.engine_status.leader.is_some_and(|leader| members.contains(leader)) {
-            let others = std::mem::take(self).added.into_iter().filter(|peer| !members.contains(*peer));
-            cx.actions.extend(others.map(|peer| Action::SetAddress(peer, None)));
+        if cx
+            .engine_status
+            .leader
+            .is_some_and(|leader| members.contains(leader))
+        {
+            let others = std::mem::take(self)
+                .added
+                .into_iter()
+                .filter(|peer| !members.contains(*peer));
+            cx.actions
+                .extend(others.map(|peer| Action::SetAddress(peer, None)));
         }
     }
 }
@@ -47,14 +55,16 @@ impl TransportPeers {
         cx: &mut Context,
     ) {
         let me = cx.identity.node;
-        let is_connected = |node| node == me || self.discovery.connected_peers().any(|peer| peer == node);
+        let is_connected =
+            |node| node == me || self.discovery.connected_peers().any(|peer| peer == node);
         let is_member = cx.engine_status.last > Index::ZERO && members.contains(me);
         let is_cut_off = cx.engine_status.leader.is_none() && !members.quorum_holds(is_connected);
         if !(cx.capabilities.membership_change && is_member && is_cut_off) {
             return;
         }
         let unknown = &mut self.unknown;
-        let is_due = *unknown.refusing_since.get_or_insert(cx.now) + cx.config.election_timeout_max <= cx.now;
+        let is_due = *unknown.refusing_since.get_or_insert(cx.now) + cx.config.election_timeout_max
+            <= cx.now;
         if is_due && unknown.added.len() < PEERS_MAX && unknown.added.insert(peer) {
             cx.warn(format!(
                 "this node reaches no quorum of the members in its log, so it connects to node {peer} at {address}, which may be a newer member"

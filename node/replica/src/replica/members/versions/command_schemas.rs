@@ -76,23 +76,39 @@ impl CommandSchemas {
         if digest == 0 || self.own_digest == 0 {
             self.peers.remove(&from);
         } else {
-            let peer = self.peers.entry(from).or_insert(Peer { digest, other: None, is_unreachable: false });
+            let peer = self.peers.entry(from).or_insert(Peer {
+                digest,
+                other: None,
+                is_unreachable: false,
+            });
             peer.other.take_if(|_| peer.digest != digest);
             (peer.digest, peer.is_unreachable) = (digest, false);
         }
         self.update_mixed(now);
-        self.peers.get(&from).is_some_and(|peer| peer.digest != self.own_digest)
+        self.peers
+            .get(&from)
+            .is_some_and(|peer| peer.digest != self.own_digest)
     }
 
     /// Records the full schema of a member.
     pub(crate) fn record_schema(&mut self, now: Time, from: NodeId, schema: PayloadSchema) {
         let (digest, reads) = (schema.digest(), schema.reads(&self.own));
-        self.peers.insert(from, Peer { digest, other: Some((schema, reads)), is_unreachable: false });
+        self.peers.insert(
+            from,
+            Peer {
+                digest,
+                other: Some((schema, reads)),
+                is_unreachable: false,
+            },
+        );
         self.update_mixed(now);
     }
 
     fn update_mixed(&mut self, now: Time) {
-        let is_mixed = self.peers.values().any(|peer| self.decodable_by(peer) != Some(Reads::All));
+        let is_mixed = self
+            .peers
+            .values()
+            .any(|peer| self.decodable_by(peer) != Some(Reads::All));
         self.mixed_since = is_mixed.then(|| self.mixed_since.unwrap_or(now));
     }
 
@@ -122,8 +138,10 @@ impl CommandSchemas {
 
     /// Returns the reachable members that know fewer variants than this node.
     fn behind(&self, members: &Membership) -> Vec<(NodeId, &PayloadSchema)> {
-        let reachable =
-            self.peers.iter().filter(|(node, peer)| !peer.is_unreachable && members.contains(**node));
+        let reachable = self
+            .peers
+            .iter()
+            .filter(|(node, peer)| !peer.is_unreachable && members.contains(**node));
         let behind = reachable.filter_map(|(node, peer)| match &peer.other {
             Some((schema, Reads::KnownVariants)) => Some((*node, schema)),
             _ => None,
@@ -133,16 +151,20 @@ impl CommandSchemas {
 
     /// Returns the number of voters that can decode this node's commands, including this node, and the voters that cannot.
     fn split_voters(&self, me: NodeId, voters: &[NodeId]) -> (usize, Vec<NodeId>) {
-        let known =
-            voters.iter().filter_map(|voter| Some((*voter, self.decodable_by(self.peers.get(voter)?)?)));
-        let (others, compatible): (Vec<_>, Vec<_>) = known.partition(|(_, reads)| *reads == Reads::Nothing);
+        let known = voters
+            .iter()
+            .filter_map(|voter| Some((*voter, self.decodable_by(self.peers.get(voter)?)?)));
+        let (others, compatible): (Vec<_>, Vec<_>) =
+            known.partition(|(_, reads)| *reads == Reads::Nothing);
         let others = others.into_iter().map(|(node, _)| node).collect();
         (compatible.len() + usize::from(voters.contains(&me)), others)
     }
 
     /// Returns whether a reachable member's full schema is outstanding.
     fn is_awaited(&self) -> bool {
-        self.peers.values().any(|peer| !peer.is_unreachable && self.decodable_by(peer).is_none())
+        self.peers
+            .values()
+            .any(|peer| !peer.is_unreachable && self.decodable_by(peer).is_none())
     }
 
     /// Decides whether this node may propose commands. Once `has_waited` is set, only the voters with a known schema count.
@@ -177,7 +199,9 @@ impl CommandSchemas {
         cx: &mut Context,
     ) -> bool {
         self.undecided_until = None;
-        let Some(since) = self.mixed_since else { return true }; // the common case
+        let Some(since) = self.mixed_since else {
+            return true;
+        }; // the common case
         if proposals.is_idle() {
             return true;
         }
@@ -201,8 +225,10 @@ impl CommandSchemas {
             }
             Verdict::Accepted => {
                 for (node, schema) in self.behind(members) {
-                    let reason = format!("node {node} does not know this command; upgrade it first");
-                    proposals.refuse_where(|command| !schema.knows(command), &Error::Refused { reason });
+                    let reason =
+                        format!("node {node} does not know this command; upgrade it first");
+                    proposals
+                        .refuse_where(|command| !schema.knows(command), &Error::Refused { reason });
                 }
             }
         }
@@ -218,11 +244,15 @@ impl CommandSchemas {
         me: NodeId,
         members: &Membership,
     ) -> bool {
-        let Some(peer) = self.peers.get(&from) else { return false };
+        let Some(peer) = self.peers.get(&from) else {
+            return false;
+        };
         let mut commands = client_commands(entry.kind, entry.commands());
         match self.decodable_by(peer) {
             Some(Reads::All) if peer.digest == self.own_digest => false,
-            Some(Reads::All | Reads::KnownVariants) => commands.any(|command| !self.own.knows(&command)),
+            Some(Reads::All | Reads::KnownVariants) => {
+                commands.any(|command| !self.own.knows(&command))
+            }
             Some(Reads::Nothing) => {
                 let (compatible, others) = self.split_voters(me, members.voters());
                 compatible >= others.len() && commands.next().is_some()
@@ -232,11 +262,19 @@ impl CommandSchemas {
     }
 
     /// Returns whether all members are known to decode `command`.
-    pub(crate) fn is_known_to_all(&self, command: &[u8], members: &Membership, cx: &Context) -> bool {
+    pub(crate) fn is_known_to_all(
+        &self,
+        command: &[u8],
+        members: &Membership,
+        cx: &Context,
+    ) -> bool {
         self.mixed_since.is_none_or(|since| {
             let has_waited = cx.now >= since + cx.config.election_timeout_max;
             self.verdict(cx.identity.node, members.voters(), has_waited) == Verdict::Accepted
-                && self.behind(members).into_iter().all(|(_, schema)| schema.knows(command))
+                && self
+                    .behind(members)
+                    .into_iter()
+                    .all(|(_, schema)| schema.knows(command))
         })
     }
 }
@@ -252,7 +290,11 @@ mod tests {
 
     fn schemas_of<T: serde::de::DeserializeOwned>() -> CommandSchemas {
         let own = PayloadSchema::of::<T>();
-        CommandSchemas { own_digest: own.digest(), own: own.into(), ..CommandSchemas::default() }
+        CommandSchemas {
+            own_digest: own.digest(),
+            own: own.into(),
+            ..CommandSchemas::default()
+        }
     }
 
     /// Returns the verdicts of member 1, before and after the wait. Its commands are numbers. `None` in `others` is a member without a
@@ -271,18 +313,36 @@ mod tests {
 
     #[test]
     fn verdict_mixed_schemas_accepts_larger_side() {
-        let (compatible, other) = (|| Some(schemas_of::<u64>()), || Some(schemas_of::<String>()));
+        let (compatible, other) = (
+            || Some(schemas_of::<u64>()),
+            || Some(schemas_of::<String>()),
+        );
         let unknown = || Some(CommandSchemas::default());
-        assert_eq!(verdict_among(&[None, None, None, None]), [Verdict::Accepted, Verdict::Accepted]);
+        assert_eq!(
+            verdict_among(&[None, None, None, None]),
+            [Verdict::Accepted, Verdict::Accepted]
+        );
         assert_eq!(
             verdict_among(&[unknown(), None, compatible(), None]),
             [Verdict::Accepted, Verdict::Accepted]
         );
-        assert_eq!(verdict_among(&[other(), other()]), [Verdict::Refused, Verdict::Refused]);
-        assert_eq!(verdict_among(&[compatible(), other()]), [Verdict::Accepted, Verdict::Accepted]);
-        assert_eq!(verdict_among(&[other()]), [Verdict::Refused, Verdict::Refused]);
+        assert_eq!(
+            verdict_among(&[other(), other()]),
+            [Verdict::Refused, Verdict::Refused]
+        );
+        assert_eq!(
+            verdict_among(&[compatible(), other()]),
+            [Verdict::Accepted, Verdict::Accepted]
+        );
+        assert_eq!(
+            verdict_among(&[other()]),
+            [Verdict::Refused, Verdict::Refused]
+        );
         // The last member may belong to either side.
-        assert_eq!(verdict_among(&[other(), None]), [Verdict::Undecided, Verdict::Refused]);
+        assert_eq!(
+            verdict_among(&[other(), None]),
+            [Verdict::Undecided, Verdict::Refused]
+        );
         assert_eq!(
             verdict_among(&[compatible(), other(), None, None]),
             [Verdict::Undecided, Verdict::Accepted]
@@ -307,7 +367,10 @@ mod tests {
         );
         schemas.record_schema(Time(6), peer, PayloadSchema::of::<String>());
         assert_eq!(verdict(&schemas), [Verdict::Undecided, Verdict::Refused]);
-        assert!(schemas.record_digest(Time(7), peer, digest), "the peer may have missed the response");
+        assert!(
+            schemas.record_digest(Time(7), peer, digest),
+            "the peer may have missed the response"
+        );
         assert!(!schemas.is_awaited(), "nothing has changed");
         // The peer is restarted with the matching program.
         schemas.peer_unreachable(peer);
