@@ -77,7 +77,8 @@ impl Contents {
             .open(path)?;
         let mut text = Vec::new();
         file.read_to_end(&mut text)?;
-        let (mut valid_bytes, mut found) = (0, None::<(String, u64)>);
+        let mut valid_bytes = 0;
+        let mut found = None::<(String, u64)>;
         for line in text
             .split_inclusive(|byte| *byte == b'\n')
             .filter(|line| line.ends_with(b"\n"))
@@ -136,7 +137,8 @@ fn row(op: &Op) -> Row {
 }
 
 fn op((kind, [index, round, node], mut bytes): Row) -> Option<Op> {
-    let (index, generation) = (Index(index), Generation::new(round, NodeId(node)));
+    let index = Index(index);
+    let generation = Generation::new(round, NodeId(node));
     Some(match kind {
         0 => Op::HardState(bytes),
         1 => Op::TruncateFrom(index),
@@ -172,7 +174,8 @@ impl SimpleLog for OneFile {
         let store = contents
             .open(&self.path, &owner)
             .map_err(StorageError::io("cannot open", &self.path))?;
-        let (summary, store) = (contents.summary.clone(), StoreId(u128::from(store)));
+        let summary = contents.summary.clone();
+        let store = StoreId(u128::from(store));
         Ok(Recovered {
             store,
             outline: summary,
@@ -180,7 +183,8 @@ impl SimpleLog for OneFile {
         })
     }
     async fn write(&self, batch: Batch) -> Result<(), StorageError> {
-        let (mut contents, rows) = (self.lock(), batch.ops().iter().map(row).collect::<Vec<_>>());
+        let mut contents = self.lock();
+        let rows = batch.ops().iter().map(row).collect::<Vec<_>>();
         contents
             .append(&rows)
             .map_err(StorageError::io("cannot write", &self.path))?;
@@ -192,7 +196,8 @@ impl SimpleLog for OneFile {
         range: Range<Index>,
         bytes_max: usize,
     ) -> Result<Vec<Entry>, StorageError> {
-        let (contents, mut bytes) = (self.lock(), 0);
+        let contents = self.lock();
+        let mut bytes = 0;
         let fits = |entry: &&Entry| {
             let fits = bytes == 0 || bytes < bytes_max;
             bytes += entry.record_len();
@@ -225,7 +230,8 @@ impl StateMachine for Counter {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (directory, network) = (tempfile::tempdir()?, LocalNetwork::new());
+    let directory = tempfile::tempdir()?;
+    let network = LocalNetwork::new();
     let start = |id: u64| {
         Node::builder("counter", id, 1..=3, Counter::default())
             .storage(OneFile::at(directory.path().join(format!("node-{id}.log"))))

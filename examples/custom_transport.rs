@@ -158,10 +158,8 @@ async fn write(socket: &mut UnixStream, Frame { head, body }: &Frame) -> io::Res
 }
 
 async fn read(socket: &mut UnixStream) -> io::Result<Frame> {
-    let (head, body) = (
-        socket.read_u32().await? as usize,
-        socket.read_u32().await? as usize,
-    );
+    let head = socket.read_u32().await? as usize;
+    let body = socket.read_u32().await? as usize;
     let bytes = Some(head + body).filter(|bytes| *bytes <= FRAME_BYTES_MAX);
     let mut bytes = BytesMut::zeroed(bytes.ok_or(io::ErrorKind::InvalidData)?);
     socket.read_exact(&mut bytes).await?;
@@ -195,7 +193,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
             })
             .start()
     };
-    let (one, two, three) = (start(1)?, start(2)?, start(3)?);
+    let one = start(1)?;
+    let two = start(2)?;
+    let three = start(3)?;
     one.propose(2).await?;
     three.shutdown().await;
     println!(

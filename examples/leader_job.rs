@@ -98,7 +98,8 @@ async fn publish(node: Node<Counter>, dashboard: Arc<Dashboard>, term: Generatio
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let (network, dashboard) = (LocalNetwork::new(), Arc::new(Dashboard::default()));
+    let network = LocalNetwork::new();
+    let dashboard = Arc::new(Dashboard::default());
     let mut nodes = Vec::new();
     for id in 1..=3_u64 {
         let node = Node::builder("counter", id, 1..=3_u64, Counter::default())
@@ -106,7 +107,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
             .storage(MemoryLog::new())
             .transport(network.transport(id))
             .start()?;
-        let (member, dashboard) = (node.clone(), dashboard.clone());
+        let member = node.clone();
+        let dashboard = dashboard.clone();
         tokio::spawn(run_while_leading(node.clone(), move |term| {
             publish(member.clone(), dashboard.clone(), term)
         }));

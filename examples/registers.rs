@@ -26,13 +26,11 @@ async fn increment(registers: &Registers, key: &'static str) -> Result<u64, Regi
             .unwrap_or(0);
         let value = Bytes::from((number + 1).to_string());
         // A retry with the same change ID is applied at most once.
-        let (id, change) = (
-            Registers::new_change_id()?,
-            Change::CompareAndSet {
-                version: found.version,
-                value,
-            },
-        );
+        let id = Registers::new_change_id()?;
+        let change = Change::CompareAndSet {
+            version: found.version,
+            value,
+        };
         let mut response = registers.change_with_id(key, id, change.clone()).await;
         while response == Err(RegisterError::Unknown) {
             response = registers.retry_change(key, id, change.clone()).await;

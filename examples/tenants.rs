@@ -100,10 +100,8 @@ async fn main() -> Fallible<()> {
     }
 
     let machines = start(directory.path()).await?;
-    let (tenants, used) = (
-        machines[0].0.groups().len(),
-        client(&machines, 7).query(&()).await?,
-    );
+    let tenants = machines[0].0.groups().len();
+    let used = client(&machines, 7).query(&()).await?;
     println!("after a restart there are {tenants} tenants, and tenant 7 has used {used}");
     assert_eq!((tenants, used), (19, 700));
     Ok(())

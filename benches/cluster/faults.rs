@@ -83,13 +83,12 @@ async fn stall(
     let begin = Instant::now();
     let stall_at = time;
     let load = {
-        let (leader, command, completed) = (
-            cluster.leader().clone(),
-            command(PAYLOAD_BYTES)?,
-            completed.clone(),
-        );
+        let leader = cluster.leader().clone();
+        let command = command(PAYLOAD_BYTES)?;
+        let completed = completed.clone();
         closed_loop(CLIENTS, total_time, 1, move |_| {
-            let (written, completed) = (leader.propose(command.clone()), completed.clone());
+            let written = leader.propose(command.clone());
+            let completed = completed.clone();
             async move {
                 written.await?;
                 let bucket = (begin.elapsed().as_nanos() / BUCKET.as_nanos()) as usize;
@@ -115,7 +114,8 @@ async fn stall(
             .take(to.saturating_sub(from).max(1));
         buckets.sum::<u64>() as f64 / to.saturating_sub(from).max(1) as f64
     };
-    let (stall_start, stall_end) = (bucket(stall_at), bucket(stall_at + STALL));
+    let stall_start = bucket(stall_at);
+    let stall_end = bucket(stall_at + STALL);
     let before = mean(stall_start / 4, stall_start);
     let during = mean(stall_start + 1, stall_end);
     let recovery = completed

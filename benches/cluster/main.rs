@@ -77,10 +77,8 @@ const BATCH: usize = 64;
 
 fn main() -> Result<(), Failure> {
     let options = Options::parse();
-    let (rounds, time) = (
-        options.rounds,
-        Duration::try_from_secs_f64(options.seconds)?,
-    );
+    let rounds = options.rounds;
+    let time = Duration::try_from_secs_f64(options.seconds)?;
     let wanted = |table: &Table| options.only.is_empty() || options.only.contains(table);
     let mut runtime = match options.threads {
         1 => tokio::runtime::Builder::new_current_thread(),

@@ -39,11 +39,9 @@ async fn serve(arguments: Vec<String>) -> Result<(), Failure> {
     let [directory, id, quiesces, address] = &arguments[..] else {
         return Err("a host needs the arguments DIRECTORY ID QUIESCES ADDRESS".into());
     };
-    let (id, mut requests, listener) = (
-        id.parse::<u64>()?,
-        process::requests(),
-        Tcp::listen(address.clone()).await?,
-    );
+    let id = id.parse::<u64>()?;
+    let mut requests = process::requests();
+    let listener = Tcp::listen(address.clone()).await?;
     process::respond(listener.local_addr());
     let peers = requests.recv().await.ok_or("no peers were given")?;
     let tcp = listener.with_peers(
@@ -217,7 +215,8 @@ impl Hosts {
     ) -> Result<(), Failure> {
         let id = self.processes[0].id();
         thread::sleep(time / 2);
-        let (before, began) = (cpu_time(id)?, Instant::now());
+        let before = cpu_time(id)?;
+        let began = Instant::now();
         thread::sleep(time);
         let share = 100.0 * cpu_time(id)?.saturating_sub(before).as_secs_f64()
             / began.elapsed().as_secs_f64();
@@ -263,10 +262,8 @@ fn main() -> Result<(), Failure> {
     if let Some(arguments) = process::arguments() {
         return serve(arguments);
     }
-    let (groups, time) = (
-        number("--groups", 10_000)? as u32,
-        Duration::from_secs(number("--seconds", 5)?),
-    );
+    let groups = number("--groups", 10_000)? as u32;
+    let time = Duration::from_secs(number("--seconds", 5)?);
     println!(
         "| groups | % of a core | KiB of heap for each | KiB resident for each | for each of the second half | threads | open files |\n|---|---|---|---|---|---|---|"
     );

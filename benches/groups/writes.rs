@@ -79,7 +79,8 @@ impl Cluster {
     /// Starts 3 hosts with `groups` groups, and warms them up. If `groups` is 0, starts 3 standalone nodes instead.
     async fn start(groups: u32, runtimes: &[Handle; 3]) -> Result<Self, Failure> {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-        let (mut hosts, mut alone) = (Vec::new(), Vec::new());
+        let mut hosts = Vec::new();
+        let mut alone = Vec::new();
         for (id, tcp) in IDS.into_iter().zip(transports().await?) {
             let _entered = runtimes[id as usize - 1].enter();
             let path = directory.path().join(id.to_string());
@@ -157,11 +158,11 @@ impl Cluster {
     /// Runs closed-loop writes to the groups of `leaders`. Each host gets clients in proportion to the groups that it leads. A client writes to
     /// its groups round-robin, and shares them with other clients only if there are too few groups.
     async fn load(&self, leaders: &[Node<Sink>], time: Duration) -> Result<Measured, Failure> {
-        let (mut loads, mut counters, mut groups_before) = (Vec::new(), Vec::new(), 0);
-        let (failed, cpu_before) = (
-            Arc::new(AtomicUsize::new(0)),
-            cpu_time(process::id()).unwrap_or_default(),
-        );
+        let mut loads = Vec::new();
+        let mut counters = Vec::new();
+        let mut groups_before = 0;
+        let failed = Arc::new(AtomicUsize::new(0));
+        let cpu_before = cpu_time(process::id()).unwrap_or_default();
         for (id, runtime) in IDS.into_iter().zip(&self.runtimes) {
             let led: Vec<_> = leaders
                 .iter()
@@ -177,7 +178,8 @@ impl Cluster {
             let failed = failed.clone();
             let write = move |client: usize| {
                 let number = client + clients * sent[client].fetch_add(1, Relaxed);
-                let (written, failed) = (led[number % led.len()].propose(COMMAND), failed.clone());
+                let written = led[number % led.len()].propose(COMMAND);
+                let failed = failed.clone();
                 async move {
                     if written.await.is_err() {
                         failed.fetch_add(1, Relaxed);
@@ -226,12 +228,11 @@ async fn sparse_writes(
     leader: &Node<Sink>,
     time: Duration,
 ) -> Result<Latency, Failure> {
-    let (runtime, leader) = (
-        &cluster.runtimes[leader.id().0 as usize - 1],
-        leader.clone(),
-    );
+    let runtime = &cluster.runtimes[leader.id().0 as usize - 1];
+    let leader = leader.clone();
     let writes = async move {
-        let (began, mut latency) = (Instant::now(), Latency::default());
+        let began = Instant::now();
+        let mut latency = Latency::default();
         for pause_micros in (1500..3500)
             .step_by(137)
             .cycle()
@@ -266,7 +267,8 @@ async fn print_light_latency(
         .iter()
         .find(has_wanted_leader)
         .ok_or("the leaders of the groups are not spread over the hosts")?;
-    let ([mut alone, mut beside], mut rates) = (<[Latency; 2]>::default(), Vec::new());
+    let [mut alone, mut beside] = <[Latency; 2]>::default();
+    let mut rates = Vec::new();
     for _ in 0..rounds {
         alone.add(&sparse_writes(cluster, light, time).await?);
         let (load, measured) = tokio::try_join!(
@@ -277,7 +279,8 @@ async fn print_light_latency(
         rates.push(load.outcome.per_second);
     }
     let [p50, p99] = [0.5, 0.99].map(|quantile| {
-        let (alone, beside) = (alone.ms_at(quantile), beside.ms_at(quantile));
+        let alone = alone.ms_at(quantile);
+        let beside = beside.ms_at(quantile);
         format!("{alone:.2} / {beside:.2} / {:.2}", beside / alone)
     });
     println!("| {label} | {p50} | {p99} | {:.0} |", median(&rates));
@@ -333,11 +336,10 @@ fn main() -> Result<(), Failure> {
 
 /// Measures each number of groups in rotating order, and prints the tables.
 async fn measure(runtimes: &[Handle; 3]) -> Result<(), Failure> {
-    let (time, rounds) = (
-        Duration::from_millis(number("--millis", 600)?),
-        number("--rounds", 3)?,
-    );
-    let (counts, mut clusters) = (numbers("--groups", "1,16,256,1024,10000")?, Vec::new());
+    let time = Duration::from_millis(number("--millis", 600)?);
+    let rounds = number("--rounds", 3)?;
+    let counts = numbers("--groups", "1,16,256,1024,10000")?;
+    let mut clusters = Vec::new();
     for count in &counts {
         clusters.push(Cluster::start(*count, runtimes).await?);
     }

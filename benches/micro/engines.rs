@@ -31,7 +31,8 @@ fn multi_paxos(bencher: Bencher<'_, '_>, in_flight: usize) {
 fn commit<E: Engine>(bencher: Bencher<'_, '_>, in_flight: usize) {
     let command = Bytes::from(vec![7; PAYLOAD]);
     let mut trio = Trio::<E>::start(&command).expect("a leader is elected");
-    let (mut proposed, before) = (0, trio.committed());
+    let mut proposed = 0;
+    let before = trio.committed();
     bencher.counter(ItemsCount::new(in_flight)).bench_local(|| {
         proposed += in_flight as u64;
         trio.compact();

@@ -37,7 +37,8 @@ fn make(bencher: Bencher<'_, '_>, payload: usize) {
 
 #[divan::bench(args = PAYLOADS)]
 fn encode(bencher: Bencher<'_, '_>, payload: usize) {
-    let (entry, mut out) = (entry(payload), BytesMut::new());
+    let entry = entry(payload);
+    let mut out = BytesMut::new();
     bencher.counter(BytesCount::new(payload)).bench_local(|| {
         out.clear();
         record::encode(&entry, &mut out);

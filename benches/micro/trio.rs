@@ -202,7 +202,8 @@ impl<E: Engine> Trio<E> {
     }
 
     fn step(&mut self, at: usize, event: Event<'_, E::Message>) {
-        let (id, member) = (NodeId(at as u64 + 1), &mut self.members[at]);
+        let id = NodeId(at as u64 + 1);
+        let member = &mut self.members[at];
         member.engine.step(self.now, event, &mut member.effects);
         member.process_effects(self.now, id, &mut self.network);
     }

@@ -74,7 +74,8 @@ impl Cluster {
             .zip(&listeners)
             .map(|(id, it)| (id, it.local_addr().to_string()))
             .collect();
-        let (mut nodes, mut disks) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut disks = Vec::new();
         for (id, listener) in (1_u64..).zip(listeners) {
             let disk = DiskFaults::default();
             let log = FileLog::open(dir.path().join(id.to_string()))?;
@@ -135,7 +136,8 @@ impl Cluster {
         bytes: usize,
         time: Duration,
     ) -> Result<Outcome, Failure> {
-        let (leader, command) = (self.leader().clone(), command(bytes)?);
+        let leader = self.leader().clone();
+        let command = command(bytes)?;
         let mut outcome = if batch == 1 {
             closed_loop(clients, time, 1, move |_| {
                 let written = leader.propose(command.clone());

@@ -37,7 +37,8 @@ impl DiskFaults {
 
     /// Returns when to report a sync that has just completed, or `None` to report it at once.
     fn report_time(&self) -> Option<Instant> {
-        let (now, settings) = (Instant::now(), *self.settings());
+        let now = Instant::now();
+        let settings = *self.settings();
         let due = (now + settings.delay).max(settings.stalled_until.unwrap_or(now));
         (due > now).then_some(due)
     }

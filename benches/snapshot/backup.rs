@@ -63,7 +63,8 @@ fn start(plan: &Plan, directory: &Path) -> Result<Vec<Process>, Failure> {
         .map(|(id, port)| format!("{id}=127.0.0.1:{port}"));
     let peers: Vec<String> = peers.collect();
     let member = |id: u64| {
-        let (id, never) = (id.to_string(), u64::MAX.to_string());
+        let id = id.to_string();
+        let never = u64::MAX.to_string();
         let arguments = [
             "member",
             &id,
@@ -125,10 +126,8 @@ fn back_up(address: &str, file: &Path) -> Result<(), Failure> {
         .enable_all()
         .build()?
         .block_on(async {
-            let (admin, (to, from)) = (
-                AdminClient::remote("snapshot", [address], None),
-                duplex(paced::PIECE_BYTES),
-            );
+            let admin = AdminClient::remote("snapshot", [address], None);
+            let (to, from) = duplex(paced::PIECE_BYTES);
             let (sent, stored) = join(
                 admin.backup(to),
                 paced::store(from, File::create(file)?.into()),

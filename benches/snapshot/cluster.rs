@@ -97,10 +97,8 @@ impl Cluster {
 
     /// Returns the estimated duration of one transfer, in seconds.
     fn seconds(&self) -> u64 {
-        let (bytes, rate) = (
-            self.plan.state.bytes(),
-            self.plan.bytes_per_second.unwrap_or(256 << 20),
-        );
+        let bytes = self.plan.state.bytes();
+        let rate = self.plan.bytes_per_second.unwrap_or(256 << 20);
         bytes / rate + (bytes >> 26) + 3
     }
 

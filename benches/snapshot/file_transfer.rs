@@ -34,7 +34,8 @@ impl FileTransfer {
     /// Writes the source file evenly over the duration `takes`, and replaces the previous source file.
     #[allow(clippy::cast_precision_loss)] // an approximate value suffices
     pub(crate) fn write_source(&self, takes: Duration) -> Result<(), Failure> {
-        let (begin, chunk) = (Instant::now(), vec![0x5a; CHUNK_BYTES]);
+        let begin = Instant::now();
+        let chunk = vec![0x5a; CHUNK_BYTES];
         let new = self.directory.join("source.new");
         let mut file = SyncedFile::create(&new)?;
         while file.written < self.bytes {
@@ -48,7 +49,8 @@ impl FileTransfer {
 
     /// Sends the source file into the received file, with a sender thread and a receiver thread.
     pub(crate) fn transfer(&self) -> Result<(), Failure> {
-        let (bytes, rate) = (self.bytes, self.bytes_per_second);
+        let bytes = self.bytes;
+        let rate = self.bytes_per_second;
         let source = self.directory.join("source");
         let received = self.directory.join("received");
         let listener = TcpListener::bind("127.0.0.1:0")?;
@@ -67,10 +69,8 @@ impl FileTransfer {
 
     /// Reads the received file.
     pub(crate) fn read_received(&self) -> Result<(), Failure> {
-        let (mut file, mut chunk) = (
-            File::open(self.directory.join("received"))?,
-            vec![0; CHUNK_BYTES],
-        );
+        let mut file = File::open(self.directory.join("received"))?;
+        let mut chunk = vec![0; CHUNK_BYTES];
         while file.read(&mut chunk)? > 0 {}
         Ok(())
     }
@@ -109,7 +109,9 @@ impl SyncedFile {
 }
 
 fn send(mut file: File, mut socket: TcpStream, rate: Option<u64>) -> io::Result<()> {
-    let (begin, mut sent, mut chunk) = (Instant::now(), 0_u64, vec![0; CHUNK_BYTES]);
+    let begin = Instant::now();
+    let mut sent = 0_u64;
+    let mut chunk = vec![0; CHUNK_BYTES];
     loop {
         let read = file.read(&mut chunk)?;
         if read == 0 {

@@ -122,8 +122,12 @@ fn p99_ms(latency: &Histogram<u64>) -> f64 {
 /// Issues the due writes at every [`TICK`], and records their latencies, until the load is stopped.
 async fn write(node: Node<Store>, per_second: u64, state: State, shared: Arc<Shared>) {
     let begin = Instant::now();
-    let (mut due, mut owed_milliwrites, mut running) = (begin, 0, JoinSet::new());
-    let (mut number, mut last_tick, mut longest_stall) = (0_u64, begin, Duration::ZERO);
+    let mut due = begin;
+    let mut owed_milliwrites = 0;
+    let mut running = JoinSet::new();
+    let mut number = 0_u64;
+    let mut last_tick = begin;
+    let mut longest_stall = Duration::ZERO;
     while !shared.should_stop.load(Ordering::Relaxed) {
         due += TICK;
         sleep_until(due).await;
@@ -147,7 +151,8 @@ async fn write(node: Node<Store>, per_second: u64, state: State, shared: Arc<Sha
             } else {
                 FAILED_LATENCY
             };
-            let (micros, count) = (took.as_micros() as u64, responses.len() as u64);
+            let micros = took.as_micros() as u64;
+            let count = responses.len() as u64;
             shared.written.fetch_add(count, Ordering::Relaxed);
             if due > begin + WARM_UP {
                 let mut latency = shared

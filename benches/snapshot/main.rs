@@ -92,7 +92,9 @@ fn measure(plan: &Plan) -> Result<(), Failure> {
         plan.writes_per_second,
         plan.state.value_bytes
     );
-    let (mut ratios, mut sender_extra, mut receiver_extra) = (Vec::new(), 0_i64, 0_i64);
+    let mut ratios = Vec::new();
+    let mut sender_extra = 0_i64;
+    let mut receiver_extra = 0_i64;
     for round in 0..plan.rounds {
         let idle = cluster.measure_idle()?;
         // Alternate the order, because the disk may still be busy with the first measurement when the second begins.

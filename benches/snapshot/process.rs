@@ -83,7 +83,8 @@ fn write_snapshot(state: State, into: &Path) -> Result<(), Failure> {
 
 /// Restores the snapshot in the file `from`, and responds with the growth of the resident memory in bytes.
 fn measure_memory(from: &Path) -> Result<(), Failure> {
-    let (process, mut store) = (std::process::id(), Store::default());
+    let process = std::process::id();
+    let mut store = Store::default();
     let before = memory(process, "VmRSS:")?;
     store.restore(&mut File::open(from)?)?;
     respond(memory(process, "VmRSS:")?.saturating_sub(before));

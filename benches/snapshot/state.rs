@@ -54,8 +54,9 @@ impl State {
     /// Returns a command that overwrites the value of one key.
     pub(crate) fn overwrite(&self, number: u64) -> Command {
         let (key, value) = self.pair(number);
-        let (condition, lifetime, answer) =
-            (Condition::Always, Lifetime::Unlimited, SetAnswer::Done);
+        let condition = Condition::Always;
+        let lifetime = Lifetime::Unlimited;
+        let answer = SetAnswer::Done;
         Step::Set(Set {
             key,
             value,

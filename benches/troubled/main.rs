@@ -32,7 +32,8 @@ fn main() -> Result<(), Failure> {
     if let Some(arguments) = process::arguments() {
         return member::run(&arguments);
     }
-    let (rounds, seconds) = (number("--rounds", 7)?, number("--seconds", 3)?);
+    let rounds = number("--rounds", 7)?;
+    let seconds = number("--seconds", 3)?;
     let directory = tempfile::tempdir()?;
     // The proxies run on this runtime.
     let runtime = tokio::runtime::Runtime::new()?;
@@ -45,7 +46,8 @@ fn main() -> Result<(), Failure> {
     println!("{:>14} {:>14} {:>7}", "absent/s", "troubled/s", "ratio");
     let mut ratios = Vec::new();
     for _ in 0..rounds {
-        let (baseline_rate, faulty_rate) = (baseline.load(seconds)?, faulty.load(seconds)?);
+        let baseline_rate = baseline.load(seconds)?;
+        let faulty_rate = faulty.load(seconds)?;
         println!(
             "{baseline_rate:>14.0} {faulty_rate:>14.0} {:>7.2}",
             faulty_rate / baseline_rate

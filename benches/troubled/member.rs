@@ -59,7 +59,8 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     let [id, directory, ref peers @ ..] = words[..] else {
         return Err("too few arguments".into());
     };
-    let (id, peers): (u64, _) = (id.parse()?, process::peers(peers)?);
+    let id: u64 = id.parse()?;
+    let peers: _ = process::peers(peers)?;
     let members: Vec<NodeId> = peers.iter().map(|(peer, _)| NodeId(*peer)).collect();
     let node: Node<Sink> = Node::builder("troubled", id, members, Sink::default())
         .storage(FileLog::open(directory)?)
@@ -90,9 +91,11 @@ async fn leader(node: &Node<Sink>) -> NodeId {
 
 /// Runs closed-loop clients, and returns the writes per second. Failed writes are retried, because faults may cause an election.
 async fn load(node: &Node<Sink>, clients: usize, seconds: u64) -> Result<f64, Failure> {
-    let (node, command) = (node.clone(), command(PAYLOAD_BYTES)?);
+    let node = node.clone();
+    let command = command(PAYLOAD_BYTES)?;
     let outcome = closed_loop(clients, Duration::from_secs(seconds), 1, move |_| {
-        let (node, command) = (node.clone(), command.clone());
+        let node = node.clone();
+        let command = command.clone();
         async move {
             while let Err(error) = node.propose(command.clone()).await {
                 if node.status().stopped.is_some() {

@@ -57,7 +57,8 @@ impl From<ClientOptions> for ClientConfig {
             session_idle_max,
         } = options;
         // Released programs may set these 2 options to zero.
-        let (pause, session_idle_max) = (pause.max(SHORTEST), session_idle_max.max(SHORTEST));
+        let pause = pause.max(SHORTEST);
+        let session_idle_max = session_idle_max.max(SHORTEST);
         Self {
             deadline,
             attempt_max,

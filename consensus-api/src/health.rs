@@ -147,7 +147,8 @@ pub struct Condition {
 impl Condition {
     /// Creates a condition with the severity [`Severity::Warning`].
     pub fn warning(kind: ProblemKind, cause: impl Into<String>, remedy: impl Into<String>) -> Self {
-        let (cause, remedy) = (cause.into(), remedy.into());
+        let cause = cause.into();
+        let remedy = remedy.into();
         Self {
             kind,
             severity: Severity::Warning,

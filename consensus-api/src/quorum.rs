@@ -33,8 +33,11 @@ pub fn majority_reached<V: Ord + Copy>(
     mut reached: impl FnMut(NodeId) -> V,
 ) -> Option<V> {
     if let &[a, b, c] = members {
-        let (a, b, c) = (reached(a), reached(b), reached(c));
-        let (high, low) = (a.max(b), a.min(b));
+        let a = reached(a);
+        let b = reached(b);
+        let c = reached(c);
+        let high = a.max(b);
+        let low = a.min(b);
         return [high.max(c), high.min(c).max(low), low.min(c)]
             .get(quorum_size(3) - 1)
             .copied();

@@ -138,7 +138,8 @@ fn verify(
         .chain()
         .split_first()
         .ok_or(Error::NoCertificatesPresented)?;
-    let (parsed, now) = (ParsedCertificate::try_from(leaf)?, UnixTime::now());
+    let parsed = ParsedCertificate::try_from(leaf)?;
+    let now = UnixTime::now();
     let algorithms = tls::provider().signature_verification_algorithms.all;
     verify_server_cert_signed_by_trust_anchor(&parsed, &roots, intermediates, now, algorithms)?;
     if usage == CertificateUsage::ServerAndClient {
@@ -219,7 +220,8 @@ mod tests {
     ) -> CertificateAudit {
         let [certificate, key] = issuer.issue_with(&["a"], adjust);
         let certificate = Certificate::parse(&certificate, &key, "its").unwrap();
-        let (mut audit, source) = (CertificateAudit::default(), Source::File("a.pem".into()));
+        let mut audit = CertificateAudit::default();
+        let source = Source::File("a.pem".into());
         audit.add_certificate(&certificate, &source);
         audit.add_authorities(trusted, &source);
         audit.require_issuer(
@@ -233,7 +235,8 @@ mod tests {
 
     #[test]
     fn unusable_certificate_fails_check_with_cause() {
-        let (ours, foreign) = (Authority::default(), Authority::default());
+        let ours = Authority::default();
+        let foreign = Authority::default();
         let fault = |issuer, adjust| audit(issuer, &ours.pem(), adjust).check().unwrap_err().0;
         audit(&ours, &ours.pem(), |_| ()).check().unwrap();
         let expired = fault(&ours, |it| it.not_after = date_time_ymd(2020, 2, 29));
@@ -257,10 +260,8 @@ mod tests {
 
     #[test]
     fn expired_authority_beside_valid_authority_is_only_warning() {
-        let (valid, expired) = (
-            Authority::default(),
-            Authority::with("old", |it| it.not_after = date_time_ymd(2020, 1, 1)),
-        );
+        let valid = Authority::default();
+        let expired = Authority::with("old", |it| it.not_after = date_time_ymd(2020, 1, 1));
         let both = audit(&valid, &[valid.pem(), expired.pem()].concat(), |_| ());
         both.check().unwrap();
         let mut findings = Findings::default();

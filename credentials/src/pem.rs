@@ -234,7 +234,8 @@ mod tests {
 
     #[test]
     fn certificate_that_is_commented_out_is_ignored() {
-        let ([(excluded, _), _], [(kept, kept_der), _]) = (generate(), generate());
+        let [(excluded, _), _] = generate();
+        let [(kept, kept_der), _] = generate();
         for commented in [
             format!("#{excluded}"),
             format!("# {0} {0}\n", excluded.replace('\n', " ")),

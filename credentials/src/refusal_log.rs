@@ -37,7 +37,8 @@ impl RefusalLog {
             || "an unknown address".to_owned(),
             |address| address.to_string(),
         );
-        let (port, reason) = (self.port, printable(reason));
+        let port = self.port;
+        let reason = printable(reason);
         match report {
             Some(0) => warn!("{port} refused a connection from {from}: {reason}"),
             Some(withheld) => {

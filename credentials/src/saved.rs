@@ -41,7 +41,8 @@ pub(crate) mod tests {
     pub(crate) fn encodings(text: &str) -> Vec<Vec<u8>> {
         let in_units =
             |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
-        let (little, big) = (in_units(u16::to_le_bytes), in_units(u16::to_be_bytes));
+        let little = in_units(u16::to_le_bytes);
+        let big = in_units(u16::to_be_bytes);
         vec![
             text.into(),
             [UTF_8_BOM, text.as_bytes()].concat(),

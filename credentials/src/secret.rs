@@ -355,7 +355,8 @@ mod tests {
 
     #[test]
     fn derived_keys_differ_by_purpose_and_secret() {
-        let (one, other) = (Secret::new([1; 32]).unwrap(), Secret::new([2; 32]).unwrap());
+        let one = Secret::new([1; 32]).unwrap();
+        let other = Secret::new([2; 32]).unwrap();
         let keys = [
             one.derive("a"),
             one.derive("b"),
@@ -426,7 +427,8 @@ mod tests {
 
     #[test]
     fn reload_changes_all_clones_unless_file_is_invalid() {
-        let (old, new) = ("0123456789abcdef", "fedcba9876543210");
+        let old = "0123456789abcdef";
+        let new = "fedcba9876543210";
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, old).unwrap();
         let secret = Secret::from_file(&file).unwrap();

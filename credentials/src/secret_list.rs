@@ -15,7 +15,8 @@ const MARKER: &[u8] = b"accept:";
 /// A further secret begins after `accept:`, in any case, at the start of a line other than the first. The line may be indented.
 pub fn split(content: &[u8]) -> (&[u8], Vec<&[u8]>) {
     let mut parts = Vec::new();
-    let (mut part_start, mut line_start) = (0, 0);
+    let mut part_start = 0;
+    let mut line_start = 0;
     for line in content.split_inclusive(|byte| *byte == b'\n') {
         let line_end = line_start + line.len();
         if let Some((word, rest)) = line.trim_ascii_start().split_at_checked(MARKER.len())

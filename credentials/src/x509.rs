@@ -70,7 +70,8 @@ fn take_time(from: &mut &[u8]) -> Option<LogTime> {
 /// Formats a time such as `2030-01-31 23:59:59 UTC`.
 pub(crate) fn utc(time: LogTime) -> String {
     let seconds = time.0 / 1000;
-    let (mut days, mut date) = (seconds / DAY_SECONDS, (0, 0));
+    let mut days = seconds / DAY_SECONDS;
+    let mut date = (0, 0);
     for (month, month_days) in months() {
         date = month;
         let Some(rest) = days.checked_sub(month_days) else {
@@ -78,7 +79,9 @@ pub(crate) fn utc(time: LogTime) -> String {
         };
         days = rest;
     }
-    let (hour, minute, second) = (seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);
+    let hour = seconds / 3600 % 24;
+    let minute = seconds / 60 % 60;
+    let second = seconds % 60;
     format!(
         "{}-{:02}-{:02} {hour:02}:{minute:02}:{second:02} UTC",
         date.0,

@@ -54,10 +54,8 @@ pub(crate) fn recording_of<R: BufRead>(
         .chain(stops)
         .collect();
     events.sort_by_key(|event| event.at);
-    let (mut recording, began) = (
-        Recording::default(),
-        events.first().map_or(0, |event| event.at),
-    );
+    let mut recording = Recording::default();
+    let began = events.first().map_or(0, |event| event.at);
     recording.set_beginning(began);
     for mut event in events {
         event.at -= began;
@@ -81,7 +79,8 @@ struct Disconnect {
 /// Returns a stop event for each node that starts again without having logged a stop, as after SIGKILL. The event has the time at which a peer
 /// lost its connection to the node.
 fn missing_stops(entries: &[LogEntry]) -> Vec<Event> {
-    let (mut last_kind, mut stops) = (BTreeMap::new(), Vec::new());
+    let mut last_kind = BTreeMap::new();
+    let mut stops = Vec::new();
     let mut disconnects = BTreeMap::<u64, Disconnect>::new();
     for LogEntry { event, message } in entries {
         if let (Kind::Link, Some(peer)) = (event.kind, event.peer) {

@@ -33,7 +33,8 @@ const OVERTIME_FACTOR: u64 = 5;
 pub(crate) fn run<E: Engine>(arguments: &Arguments) -> bool {
     let begin = Instant::now();
     let next = AtomicU64::new(arguments.from);
-    let (failed, totals) = (AtomicBool::new(false), Mutex::new(Totals::default()));
+    let failed = AtomicBool::new(false);
+    let totals = Mutex::new(Totals::default());
     let bar = ProgressBar::new(arguments.seeds);
     let style = "{bar:40} {pos} of {len} seeds, {elapsed} gone, {eta} to go";
     bar.set_style(

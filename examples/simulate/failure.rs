@@ -33,7 +33,8 @@ pub(crate) fn report<E: Engine>(arguments: &Arguments, seed: u64, violation: Vio
         "  simpler: {}",
         command::<E>(arguments, &shrunk.plan, &shrunk.without)
     );
-    let (faults, runs) = (shrunk.plan.faults(), shrunk.runs);
+    let faults = shrunk.plan.faults();
+    let runs = shrunk.runs;
     println!(
         "  found in {runs} runs: {} steps, {} nodes, {faults:?}",
         shrunk.plan.steps,

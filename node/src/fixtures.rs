@@ -21,10 +21,8 @@ impl StateMachine for Idle {
 
 /// Returns the identity of node 1.
 pub(crate) fn identity() -> Identity {
-    let (cluster, engine) = (
-        ClusterName::new("x").expect("a valid name"),
-        EngineName("x"),
-    );
+    let cluster = ClusterName::new("x").expect("a valid name");
+    let engine = EngineName("x");
     Identity {
         cluster,
         node: NodeId(1),

@@ -256,8 +256,10 @@ mod tests {
     fn attached(network: &LocalNetwork, node: u64, cluster: &str) -> LocalTransport {
         let mut transport = network.transport(node);
         let cluster = ClusterName::new(cluster).unwrap();
-        let (node, engine) = (NodeId(node), EngineName("test"));
-        let (store, incarnation) = (StoreId(0), Incarnation(0));
+        let node = NodeId(node);
+        let engine = EngineName("test");
+        let store = StoreId(0);
+        let incarnation = Incarnation(0);
         transport
             .attach(&Identity {
                 cluster,
@@ -289,7 +291,8 @@ mod tests {
     #[test]
     fn poll_prefers_control_lane_and_keeps_lane_order() {
         let network = LocalNetwork::new();
-        let (mut a, mut b) = (attached(&network, 1, "x"), attached(&network, 2, "x"));
+        let mut a = attached(&network, 1, "x");
+        let mut b = attached(&network, 2, "x");
         for (lane, text) in [
             (Lane::Data, "1"),
             (Lane::Bulk, "2"),
@@ -304,7 +307,8 @@ mod tests {
     #[test]
     fn foreign_cluster_is_rejected_once_and_restarted_node_reconnects() {
         let network = LocalNetwork::new();
-        let (mut a, mut foreign) = (attached(&network, 1, "x"), attached(&network, 2, "y"));
+        let mut a = attached(&network, 1, "x");
+        let mut foreign = attached(&network, 2, "y");
         a.send(NodeId(2), Lane::Data, frame("1")).unwrap();
         a.send(NodeId(2), Lane::Data, frame("1")).unwrap();
         assert!(arrivals(&mut foreign).is_empty());
@@ -333,7 +337,8 @@ mod tests {
     #[test]
     fn isolated_node_loses_frames_until_healed() {
         let network = LocalNetwork::new();
-        let (mut a, mut b) = (attached(&network, 1, "x"), attached(&network, 2, "x"));
+        let mut a = attached(&network, 1, "x");
+        let mut b = attached(&network, 2, "x");
         network.isolate(2);
         a.send(NodeId(2), Lane::Data, frame("1")).unwrap();
         b.send(NodeId(1), Lane::Data, frame("2")).unwrap();

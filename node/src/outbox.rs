@@ -139,7 +139,8 @@ impl<S: StateMachine + Outbox<S::Command>, D> Node<S, D> {
         F: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let (mut status, mut progress) = (self.watch(), Progress::default());
+        let mut status = self.watch();
+        let mut progress = Progress::default();
         loop {
             let elected = status
                 .wait_for(|status| rank(status).is_some() || status.stopped.is_some())

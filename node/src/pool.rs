@@ -164,7 +164,8 @@ mod tests {
             .build()
             .unwrap();
         let pool = Pool::new("test", 1, runtime.handle().clone());
-        let ((release, hung), (done, finished)) = (channel::<()>(), channel());
+        let (release, hung) = channel::<()>();
+        let (done, finished) = channel();
         let began = done.clone();
         pool.run(move || {
             began.send("hangs").unwrap();

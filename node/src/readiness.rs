@@ -91,7 +91,8 @@ mod tests {
     #[test]
     fn source_after_pending_is_polled_only_when_woken() {
         let (sender, mut source) = unbounded();
-        let (mut readiness, mut polls) = (Readiness::of(Waker::noop()), 0);
+        let mut readiness = Readiness::of(Waker::noop());
+        let mut polls = 0;
         let mut poll_source = |readiness: &mut Readiness| {
             let result = readiness.poll(|cx| {
                 polls += 1;
@@ -126,7 +127,8 @@ mod tests {
 
     #[test]
     fn source_waking_during_poll_is_polled_again() {
-        let (mut readiness, mut polls) = (Readiness::of(Waker::noop()), 0);
+        let mut readiness = Readiness::of(Waker::noop());
+        let mut polls = 0;
         for _ in 0..3 {
             let result = readiness.poll(|cx| {
                 polls += 1;
@@ -177,10 +179,8 @@ mod tests {
     #[test]
     fn source_after_task_change_wakes_new_task() {
         let (sender, mut source) = unbounded::<()>();
-        let (mut readiness, tasks) = (
-            Readiness::default(),
-            [(); 2].map(|()| Arc::<WokenFlag>::default()),
-        );
+        let mut readiness = Readiness::default();
+        let tasks = [(); 2].map(|()| Arc::<WokenFlag>::default());
         for task in &tasks {
             readiness.set_waker(&task.clone().into());
             assert_eq!(

@@ -138,7 +138,9 @@ mod tests {
             let text = std::fs::read_to_string("/proc/uptime").unwrap();
             Duration::from_secs_f64(text.split(' ').next().unwrap().parse().unwrap())
         };
-        let (before, now, after) = (uptime(), BootTime::now().0, uptime());
+        let before = uptime();
+        let now = BootTime::now().0;
+        let after = uptime();
         let hundredth = Duration::from_millis(10);
         assert!(
             before <= now + hundredth && now <= after + hundredth,

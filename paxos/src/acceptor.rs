@@ -134,7 +134,8 @@ impl Acceptor {
 
 /// Decodes the hard state into the promised ballot and the quorum configuration.
 fn decode(bytes: &Bytes) -> Option<(Generation, QuorumConfig)> {
-    let (version, promise) = (bytes.first()?, bytes.slice(1..));
+    let version = bytes.first()?;
+    let promise = bytes.slice(1..);
     if *version == VERSION {
         Wire::take_all(promise).ok()
     } else {

@@ -35,7 +35,8 @@ impl BallotBackoff {
     /// because a ballot may also have waited for a quorum to return. `elapsed` is zero if this member backs off without a ballot of its own.
     /// The estimate then decays, so that a single slow write does not delay the other members for long.
     pub(crate) fn record_latency(&mut self, elapsed: Duration) {
-        let (latency_min, decayed) = (self.retry_after / 512, self.latency / 16 * 15);
+        let latency_min = self.retry_after / 512;
+        let decayed = self.latency / 16 * 15;
         self.latency = elapsed
             .max(decayed)
             .max(latency_min)

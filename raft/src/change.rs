@@ -34,7 +34,8 @@ impl Raft {
         effects: &mut Effects<Message>,
     ) {
         let leader = self.admit_change(&target).map(|()| self.generation());
-        let (request, at) = ((proposal, target), (self.timers.now, self.log.last()));
+        let request = (proposal, target);
+        let at = (self.timers.now, self.log.last());
         if let Some(with_learners) =
             self.change
                 .on_request(request, leader, &self.membership, at, effects)

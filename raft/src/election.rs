@@ -304,7 +304,8 @@ impl Raft {
     /// Becomes leader and appends a no-op entry. Until that entry is committed, the leader commits no older entry by counting replicas, and
     /// serves no read (thesis, sections 3.6.2 and 6.4).
     fn become_leader(&mut self, effects: &mut Effects<Message>) {
-        let (now, start) = (self.timers.now, self.log.last().next());
+        let now = self.timers.now;
+        let start = self.log.last().next();
         self.leader = Some(self.node);
         self.timers.leads_since = now;
         self.state = State::Leader(Leadership {

@@ -127,7 +127,8 @@ impl Raft {
     /// Returns whether a correct leader could have sent `entries`: they have no gap, and their terms neither decrease nor exceed the
     /// current term.
     fn is_well_formed(&self, prev: Index, prev_generation: Generation, entries: &[Entry]) -> bool {
-        let (mut index, mut generation) = (prev, prev_generation);
+        let mut index = prev;
+        let mut generation = prev_generation;
         let are_consecutive = entries.iter().all(|entry| {
             let follows = entry.index.0.checked_sub(1) == Some(index.0)
                 && (entry.generation == generation || entry.generation.round > generation.round);

@@ -133,7 +133,8 @@ fn check_memberships(log: &TrackedLog, invariants: &mut Invariants) {
 }
 
 fn check_leader(raft: &Raft, leading: &Leadership, invariants: &mut Invariants) {
-    let (log, generation) = (&raft.log, raft.generation());
+    let log = &raft.log;
+    let generation = raft.generation();
     invariants.hold(
         raft.leader == Some(raft.node),
         "a leader knows that it leads",

@@ -211,7 +211,8 @@ impl Raft {
         if term > self.term && self.membership.contains(from) {
             self.learn_term(term, effects);
         }
-        let (now, current) = (self.timers.now, self.term);
+        let now = self.timers.now;
+        let current = self.term;
         let State::Leader(leading) = &mut self.state else {
             return false;
         };
@@ -236,7 +237,8 @@ impl Raft {
         matched: Index,
         effects: &mut Effects<Message>,
     ) {
-        let (last, compacted) = (self.log.last(), self.log.compacted());
+        let last = self.log.last();
+        let compacted = self.log.compacted();
         if matched > last {
             return; // a correct peer never sends this acknowledgement
         }
@@ -318,7 +320,8 @@ impl Raft {
         self.retry_or_start_transfer();
         let next = self.timers.now + self.timers.timing.heartbeat;
         let max_age = self.timers.timing.election_timeout_min;
-        let (now, leases) = (self.timers.now, self.options.lease_drift_ppm_max.is_some());
+        let now = self.timers.now;
+        let leases = self.options.lease_drift_ppm_max.is_some();
         if let State::Leader(leading) = &mut self.state {
             if leases {
                 leading.reads.begin_round(now, max_age);

@@ -39,7 +39,9 @@ impl Raft {
 
     /// Replaces the covered prefix of the log with the snapshot `mark`, and has the node restore the state machine.
     fn install(&mut self, mark: SnapshotMark, effects: &mut Effects<Message>) {
-        let (now, index, generation) = (self.timers.now, mark.index, mark.generation);
+        let now = self.timers.now;
+        let index = mark.index;
+        let generation = mark.generation;
         if generation.round > self.term.0 {
             self.enter_term(Term(generation.round), None, effects); // the term must not be lower than the term of the last entry
         }

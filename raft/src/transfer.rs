@@ -24,10 +24,8 @@ impl Raft {
         effects: &mut Effects<Message>,
     ) {
         let request = TransferRequest::new(proposal, to);
-        let (target, now) = (
-            self.admit_transfer(request),
-            (self.timers.now, &self.timers.timing),
-        );
+        let target = self.admit_transfer(request);
+        let now = (self.timers.now, &self.timers.timing);
         self.handover
             .on_request(request, self.generation(), target, now, effects);
     }
@@ -102,7 +100,8 @@ impl Raft {
         if self.handover.is_in_progress() {
             return self.handover.ask_again();
         }
-        let (now, timing) = (self.timers.now, &self.timers.timing);
+        let now = self.timers.now;
+        let timing = &self.timers.timing;
         let retry_after = timing.election_timeout_max * RETRY_TIMEOUTS;
         let is_backing_off = self
             .handover
@@ -115,7 +114,8 @@ impl Raft {
         {
             return;
         }
-        let (own_priority, last) = (self.options.priority, self.log.last());
+        let own_priority = self.options.priority;
+        let last = self.log.last();
         let is_preferred = |peer: &Peer| peer.priority > own_priority && peer.matched == last;
         let target = self
             .transfer_target()

@@ -166,7 +166,8 @@ impl<L: LogStorage, T: Transport> Driver<L, T> {
 
     /// Feeds all pending inputs to the state machine, and returns true if there were any. An error stops the node.
     fn receive_inputs(&mut self, cx: &mut Context<'_>) -> Result<bool, Stop> {
-        let (now, mut progressed) = (self.clock.now(), false);
+        let now = self.clock.now();
+        let mut progressed = false;
         self.update_disk_space();
         // Backpressure: while the log is behind, requests and frames wait in their bounded queues.
         let limit = if self.writes.is_behind() {

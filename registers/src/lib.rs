@@ -163,7 +163,8 @@ impl Registers {
                 "it is not among the members; the list names every member, this one included",
             );
         }
-        let (incarnation, seed) = (Incarnation(random_u64()?), random_u64()?);
+        let incarnation = Incarnation(random_u64()?);
+        let seed = random_u64()?;
         let mut identity = Identity {
             cluster,
             node,
@@ -187,7 +188,8 @@ impl Registers {
                 "its log was created with other members, and the members cannot change; name the former ones",
             );
         }
-        let (first, last) = (recovered.outline.compacted.next(), recovered.outline.last());
+        let first = recovered.outline.compacted.next();
+        let last = recovered.outline.last();
         let entries = log.reader().read(first..last.next(), usize::MAX).await?;
         let start = (
             Timeouts {

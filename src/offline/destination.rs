@@ -69,7 +69,8 @@ impl Destination {
         member: &NewMember,
         engine: EngineKind,
     ) -> Result<(Self, FileLog), OfflineError> {
-        let (path, existing) = (&member.directory, StoppedLog::locate(&member.directory));
+        let path = &member.directory;
+        let existing = StoppedLog::locate(&member.directory);
         if let Some(existing) = &existing {
             let log = StoppedLog::open(existing).map_err(|error| match error {
                 StorageError::Locked { .. } => error.into(),
@@ -78,7 +79,8 @@ impl Destination {
                     "holds files of a log; choose an empty or a new directory",
                 ),
             })?;
-            let (node, cluster) = (log.node(), log.cluster());
+            let node = log.node();
+            let cluster = log.cluster();
             if (existing, node, cluster, log.engine_name())
                 != (path, member.node, &member.cluster.name, engine.name.0)
             {

@@ -46,7 +46,9 @@ impl Survivor {
             );
             return Err(OfflineError::directory(&directory, problem));
         };
-        let (cluster, node, is_copy) = (log.cluster().to_owned(), log.node(), log.is_copy());
+        let cluster = log.cluster().to_owned();
+        let node = log.node();
+        let is_copy = log.is_copy();
         let log = UnsafeRecovery::open_with_engine(engine, &cluster, node, log).await?;
         Ok(Self {
             log,
@@ -100,7 +102,8 @@ impl Survivor {
         machine: S,
     ) -> Result<S, OfflineError> {
         let (destination, log) = Destination::open(member, self.engine)?;
-        let (new, accepted) = ((member.node, log), parse_store(loss_accepted_of));
+        let new = (member.node, log);
+        let accepted = parse_store(loss_accepted_of);
         let machine = self
             .log
             .unsafe_bootstrap(&member.cluster, new, accepted, machine)

@@ -343,8 +343,11 @@ fn walk_batches(
 ) -> Result<(), StorageError> {
     let mut scan = Scan::new(segment, directory)?;
     while end.is_none_or(|end| scan.offset < end) {
-        let (number, offset) = (scan.expected, scan.offset);
-        let (mut ops, mut selected, mut mentions_group) = (Vec::new(), GroupId::ZERO, false);
+        let number = scan.expected;
+        let offset = scan.offset;
+        let mut ops = Vec::new();
+        let mut selected = GroupId::ZERO;
+        let mut mentions_group = false;
         let read = scan.next(|op, _, _| match op {
             DecodedOp::Log(LogOp::Select(id)) => {
                 (selected, mentions_group) = (id.group, mentions_group || id.group == group);

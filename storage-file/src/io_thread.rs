@@ -71,7 +71,8 @@ impl IoThread {
 
     /// Queues a job without waiting for it. If the job panics, the log fails.
     pub(crate) fn post(&self, job: impl FnOnce() + Send + 'static) {
-        let (directory, shared) = (self.directory.clone(), self.shared.clone());
+        let directory = self.directory.clone();
+        let shared = self.shared.clone();
         self.submit(move || {
             let done = catch_panic(&directory, || {
                 job();

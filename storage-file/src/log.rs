@@ -157,7 +157,9 @@ impl FileLog {
             let Resources {
                 directory, shared, ..
             } = self.resources.clone();
-            let (store, segments, queue) = (recovered.store, writer.segments(), self.queue.clone());
+            let store = recovered.store;
+            let segments = writer.segments();
+            let queue = self.queue.clone();
             self.scrub = Some(Scrub::spawn(
                 &Target {
                     directory,

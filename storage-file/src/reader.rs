@@ -60,7 +60,8 @@ impl LogReader for FileReader {
         let Some(extents) = extents.filter(|extents| !extents.is_empty()) else {
             return Ok(Vec::new());
         };
-        let (directory, shared) = (self.directory.clone(), self.shared.clone());
+        let directory = self.directory.clone();
+        let shared = self.shared.clone();
         self.io_thread
             .run(move || read(&*directory, &shared, &extents, bytes_max))
             .await
@@ -137,7 +138,8 @@ pub(crate) fn read_extent(
     let mut expected = extent.first;
     let mut consumed = 0;
     while consumed < bytes.len() {
-        let (rest, offset) = (&bytes[consumed..], extent.offset + consumed as u64);
+        let rest = &bytes[consumed..];
+        let offset = extent.offset + consumed as u64;
         if let Some(gap_bytes) = gap_len(rest, segment.seed, offset) {
             consumed += gap_bytes;
             continue;

@@ -46,7 +46,8 @@ fn append_allocates_per_batch_not_per_entry() {
     let _serial = lock(&SERIAL);
     let directory = tempfile::tempdir().unwrap();
     let (mut log, _) = open_at(directory.path(), FileLogConfig::default()).unwrap();
-    let (mut seq, mut first) = (0, 1);
+    let mut seq = 0;
+    let mut first = 1;
     // Warm up, so that reusable buffers are already allocated.
     for (count, entries) in [(20, 256), (200, 1)] {
         write(&mut log, &mut seq, batches(first, count, entries));

@@ -111,7 +111,8 @@ impl Model {
             .or_else(|| differs("snapshot mark", &summary.snapshot, &self.snapshot))
             .or_else(|| differs("compaction mark", &summary.compacted, &self.compacted))
             .or_else(|| {
-                let (found, expected) = (&summary.compacted_generation, &self.compacted_generation);
+                let found = &summary.compacted_generation;
+                let expected = &self.compacted_generation;
                 differs("generation of the compaction mark", found, expected)
             })
             .or_else(|| differs("watermark", &summary.watermark, &self.watermark))

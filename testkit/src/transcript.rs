@@ -189,7 +189,8 @@ impl<E: Engine> Player<E> {
                 "log",
                 ref rounds @ ..,
             ] => {
-                let (node, snapshot) = (self.node(node)?, Index(number(snapshot)?));
+                let node = self.node(node)?;
+                let snapshot = Index(number(snapshot)?);
                 self.bench
                     .start_on(node, self.in_round(round)?, snapshot, &numbers(rounds)?);
             }
@@ -213,7 +214,8 @@ impl<E: Engine> Player<E> {
                 self.move_packets(Some((self.node(from)?, self.node(to)?)), false)
             }
             ["unreachable", node, peer] => {
-                let (node, peer) = (self.node(node)?, self.node(peer)?);
+                let node = self.node(node)?;
+                let peer = self.node(peer)?;
                 self.bench.report_unreachable(node, peer);
             }
             ["write", node] => {
@@ -222,11 +224,13 @@ impl<E: Engine> Player<E> {
             }
             ["write", node, "once"] => self.choose(Choice::Write(self.node(node)?))?,
             ["snapshot", node, kept] => {
-                let (node, kept) = (self.node(node)?, number(kept)?);
+                let node = self.node(node)?;
+                let kept = number(kept)?;
                 return possible(self.bench.snapshot(node, kept));
             }
             ["carry", from, to] => {
-                let (from, to) = (self.node(from)?, self.node(to)?);
+                let from = self.node(from)?;
+                let to = self.node(to)?;
                 return possible(self.bench.carry_snapshot(from, to));
             }
             ["show", from, to] => self.show(self.node(from)?, self.node(to)?),
@@ -263,7 +267,8 @@ impl<E: Engine> Player<E> {
             )
                 .mismatch(),
             ["packets", from, to, count] => {
-                let (from, to) = (self.node(from)?, self.node(to)?);
+                let from = self.node(from)?;
+                let to = self.node(to)?;
                 (self.in_flight(from, to).count() as u64, number(count)?).mismatch()
             }
             ["progress", node, peer, matched, next] => {
@@ -327,7 +332,8 @@ impl<E: Engine> Player<E> {
         let is_selected = |packet: &Packet<E::Message>| {
             link.is_none_or(|(from, to)| (from.0, to.0) == (packet.from, packet.to))
         };
-        let (count, mut position) = (self.bench.packets().len(), 0);
+        let count = self.bench.packets().len();
+        let mut position = 0;
         for _ in 0..count {
             if self.bench.packets().get(position).is_some_and(is_selected) {
                 self.bench.choose(&if arrive {

@@ -168,7 +168,8 @@ pub(crate) async fn host_heartbeat_does_not_confirm_stopped_replica<E: Engine>()
     let members = group(&hosts, 1);
     add(&members[0], 1).await;
     let leader = members[0].wait_for_leader().await.unwrap().0 as usize - 1;
-    let (dead, third) = (&members[(leader + 1) % 3], &members[(leader + 2) % 3]);
+    let dead = &members[(leader + 1) % 3];
+    let third = &members[(leader + 2) % 3];
     dead.shutdown().await;
     eventually("the leader quiesces", async || {
         hosts[leader].resting(1).is_some()
@@ -201,7 +202,8 @@ pub(crate) async fn quiescent_group_removal_after_replica_failure_is_refused<E: 
     })
     .await;
     let leader = members[0].wait_for_leader().await.unwrap().0 as usize - 1;
-    let (failed, healthy) = (&members[(leader + 1) % 3], &members[(leader + 2) % 3]);
+    let failed = &members[(leader + 1) % 3];
+    let healthy = &members[(leader + 2) % 3];
     failed.shutdown().await;
     let refusal = healthy.remove(healthy.id()).await.unwrap_err().to_string();
     assert!(
@@ -297,12 +299,10 @@ pub(crate) async fn standalone_node_is_member_of_group_0<E: Engine>() {
             .start_host(id)
     });
     let alone = setup.start_node(3, Sum(0));
-    let (first, others) = (
-        group(&hosts, 0),
-        hosts
-            .each_ref()
-            .map(|host| host.group(1, [1, 2], Sum(0)).start().unwrap()),
-    );
+    let first = group(&hosts, 0);
+    let others = hosts
+        .each_ref()
+        .map(|host| host.group(1, [1, 2], Sum(0)).start().unwrap());
     assert_eq!((add(&alone, 2).await, add(&others[0], 3).await), (2, 3));
     if E::CAPABILITIES.leader {
         eventually("quiescence", async || {
@@ -341,7 +341,8 @@ pub(crate) async fn hung_state_machine_blocks_no_other_group<E: Engine>() {
             .start()
             .unwrap()
     };
-    let ([a, b, c], (release, until)) = ([1, 2, 3].map(start), channel());
+    let [a, b, c] = [1, 2, 3].map(start);
+    let (release, until) = channel();
     let until = Arc::new(Mutex::new(until));
     hang(&a, until.clone()).await;
     hang(&b, until).await;

@@ -36,7 +36,8 @@ async fn stop(node: Registers, directory: &Path, id: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_after_disk_loss_recovers_from_peers() {
-    let (network, dir) = (LocalNetwork::new(), tempfile::tempdir().unwrap());
+    let network = LocalNetwork::new();
+    let dir = tempfile::tempdir().unwrap();
     let all = [1, 2, 3];
     let one = start(&network, dir.path(), 1, all).await.unwrap();
     let two = start(&network, dir.path(), 2, all).await.unwrap();
@@ -151,16 +152,15 @@ async fn options_at_range_bounds_serve_and_go_idle() {
     });
     assert!(options.len() >= 4, "{options:?}");
     for (name, value) in options {
-        let (network, clock, io_count) = (
-            LocalNetwork::new(),
-            VirtualClock::begin(),
-            Arc::new(AtomicU64::new(0)),
-        );
+        let network = LocalNetwork::new();
+        let clock = VirtualClock::begin();
+        let io_count = Arc::new(AtomicU64::new(0));
         let mut nodes = Vec::new();
         for id in 1..=3_u64 {
             let config = RegistersConfig::new("registers", id, [1_u64, 2, 3]);
             let config = config.choose(&mut |option, _| (option == name).then_some(value));
-            let (writes, frames) = (io_count.clone(), io_count.clone());
+            let writes = io_count.clone();
+            let frames = io_count.clone();
             let log = Watched(MemoryLog::new(), move |_: &_| {
                 writes.fetch_add(1, Ordering::Relaxed);
                 Ok(())
@@ -197,7 +197,8 @@ async fn options_at_range_bounds_serve_and_go_idle() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn full_disk_and_panic_are_reported() {
-    let (network, disk) = (LocalNetwork::new(), Arc::<DiskFaults>::default());
+    let network = LocalNetwork::new();
+    let disk = Arc::<DiskFaults>::default();
     let mut nodes = Vec::new();
     for id in 1..=3_u64 {
         let log = FaultyLog(

@@ -90,7 +90,8 @@ async fn over_tcp_with(secure: impl Fn(NodeId, Tcp) -> Tcp) -> [Tcp; 3] {
         .map(|(node, listener)| (*node, listener.local_addr()))
         .collect();
     // Smaller queues fill sooner.
-    let (data_queue_bytes_max, bulk_queue_bytes_max) = (24 << 20, 24 << 20);
+    let data_queue_bytes_max = 24 << 20;
+    let bulk_queue_bytes_max = 24 << 20;
     let config = TcpConfig::default()
         .data_queue_bytes_max(data_queue_bytes_max)
         .bulk_queue_bytes_max(bulk_queue_bytes_max);

@@ -91,8 +91,10 @@ pub(crate) struct ReopenableLog {
 
 impl ReopenableLog {
     pub(crate) fn on(disk: &SharedDisk, flaw: Flaw, snapshot_flaw: SnapshotFlaw) -> Self {
-        let (disk, memory) = (disk.clone(), MemoryLog::new());
-        let (newest, compacted) = (WriteSeq(0), Index::ZERO);
+        let disk = disk.clone();
+        let memory = MemoryLog::new();
+        let newest = WriteSeq(0);
+        let compacted = Index::ZERO;
         Self {
             disk,
             memory,

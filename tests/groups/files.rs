@@ -61,7 +61,8 @@ impl Disk for Files {
     }
 
     fn strike(&mut self, fault: DiskFault, rng: &mut Random) -> bool {
-        let (soon, other) = (rng.below(4), ErrorKind::Other);
+        let soon = rng.below(4);
+        let other = ErrorKind::Other;
         match fault {
             DiskFault::Error | DiskFault::Full => {
                 let kind = if fault == DiskFault::Full {

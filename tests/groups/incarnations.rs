@@ -44,7 +44,8 @@ fn run_seed<E: Engine>(seed: u64) -> Result<Report, Failed> {
 
 /// Runs the seeds in `sample`, unless `QUORATE_SEEDS` is set. Returns the coverage marks that were hit.
 fn sample<E: Engine>(sample: Range<u64>) -> BTreeSet<&'static str> {
-    let (mut events, mut failed) = (BTreeSet::new(), Vec::new());
+    let mut events = BTreeSet::new();
+    let mut failed = Vec::new();
     for seed in requested_seeds().unwrap_or(sample) {
         match run_seed::<E>(seed) {
             Ok(report) => events.extend(report.counts.into_keys()),

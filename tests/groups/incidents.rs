@@ -28,7 +28,8 @@ pub(crate) fn start<E: Engine>(plan: Plan) -> Cluster<E> {
 
 /// Starts a cluster whose logs have large segments, so that the storage seldom requests a compaction.
 pub(crate) fn start_with_large_segments<E: Engine>(plan: Plan) -> Cluster<E> {
-    let (options, groups) = (options::of::<E>(&plan), plan.groups.len() as u64);
+    let options = options::of::<E>(&plan);
+    let groups = plan.groups.len() as u64;
     let large_segments = |seed| {
         let mut files = Files::new(seed);
         files.config = files.config.segment_bytes((groups << 12).max(1 << 20));
@@ -176,7 +177,8 @@ fn group_with_host_lacking_host_heartbeats_stays_active<E: Engine>() {
 /// Drops all frames on a link for a moment, once when the leader quiesces and once when it wakes.
 fn lost_quiesce_or_wake_message_causes_no_election<E: Engine>() {
     let mut cluster = quiescent_cluster::<E>(3, 2);
-    let (before, (leader, [follower, _])) = (generations(&cluster), roles(&cluster, 1));
+    let before = generations(&cluster);
+    let (leader, [follower, _]) = roles(&cluster, 1);
     let lose_for_a_moment = |cluster: &mut Cluster<E>| {
         cluster.run_for(HEARTBEAT);
         cluster
@@ -322,7 +324,8 @@ fn busy_groups_during_mass_wake_keep_leader_and_latency<E: Engine>() {
 
 /// Restarts one host, and then all hosts.
 fn check_restarts<E: Engine>(groups: u32) {
-    let (mut plan, replicas) = (Plan::quiet(6, 3, groups), 3 * groups as usize);
+    let mut plan = Plan::quiet(6, 3, groups);
+    let replicas = 3 * groups as usize;
     plan.look_every = TIMEOUT / 4;
     let mut cluster = start_with_large_segments::<E>(plan);
     await_quiescence(&mut cluster, replicas);
@@ -357,11 +360,9 @@ fn heartbeat_bytes<E: Engine>() -> usize {
 /// Restarts `hosts`, and checks the cost. Only the groups that these hosts lead may wake, with about 1 election each. Their traffic must stay
 /// below that of their heartbeats in 2 election timeouts. Each other group may cost one record in the full resync.
 fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: usize) {
-    let (before, sent, began) = (
-        generations(cluster),
-        cluster.simulation.traffic(),
-        cluster.simulation.now(),
-    );
+    let before = generations(cluster);
+    let sent = cluster.simulation.traffic();
+    let began = cluster.simulation.now();
     let (leaderless, unaffected): (Vec<_>, Vec<_>) = before
         .iter()
         .partition(|(_, at)| hosts.contains(&at.node.0));
@@ -391,15 +392,14 @@ fn restart<E: Engine>(cluster: &mut Cluster<E>, hosts: &[u64], heartbeat_bytes: 
         quiescent_replicas(cluster) == 3 * before.len()
     });
     assert!(is_quiescent, "{}", cluster.simulation.journal());
-    let (after, bytes) = (
-        generations(cluster),
-        cluster.simulation.traffic().bytes - sent.bytes,
-    );
+    let after = generations(cluster);
+    let bytes = cluster.simulation.traffic().bytes - sent.bytes;
     let elections = before
         .iter()
         .map(|(group, at)| after[group].round - at.round)
         .sum::<u64>() as usize;
-    let (groups, leaderless) = (before.len(), leaderless.len());
+    let groups = before.len();
+    let leaderless = leaderless.len();
     println!(
         "{groups} groups, {hosts:?} restart: led after {led_after:?}, {elections} elections, {bytes} bytes; heartbeats: {heartbeat_bytes}"
     );
@@ -504,10 +504,8 @@ fn stalled_group_delays_no_other_group<E: Engine>() {
     let flood = cluster
         .simulation
         .spawn(sender, move |service, process| async move {
-            let (mut channel, body) = (
-                service.host().channel(UNREAD_CHANNEL).unwrap(),
-                Bytes::from(vec![0; 1 << 20]),
-            );
+            let mut channel = service.host().channel(UNREAD_CHANNEL).unwrap();
+            let body = Bytes::from(vec![0; 1 << 20]);
             for _ in 0..200 {
                 channel
                     .send(

@@ -20,7 +20,8 @@ type Write = Task<Result<Duration, Error>>;
 
 /// Writes on the leader of each of `groups` every `GAP`, for `duration`. Skips groups without a leader.
 fn load<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32], duration: Duration) -> Vec<Write> {
-    let (end, mut writes) = (cluster.simulation.now() + duration, Vec::new());
+    let end = cluster.simulation.now() + duration;
+    let mut writes = Vec::new();
     while cluster.simulation.now() < end {
         for group in groups {
             writes.extend(
@@ -50,7 +51,8 @@ fn all() -> Vec<u32> {
 
 /// Writes to `groups` for 2 heartbeat intervals, and returns the followers that were ever more than 12 commands behind.
 fn laggards<E: Engine>(cluster: &mut Cluster<E>, groups: &[u32]) -> Vec<(u32, NodeId)> {
-    let (mut found, mut writes) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut writes = Vec::new();
     for _ in 0..10 {
         writes.extend(load(cluster, groups, HEARTBEAT / 5));
         for group in groups {

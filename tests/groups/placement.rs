@@ -137,8 +137,10 @@ impl<E: Engine> Cluster<E> {
             self.simulation.spawn(id, async move |(_, node), process| {
                 let end = process.now() + duration;
                 while process.now() < end {
-                    let (write, begun) = (node.propose(1), process.now());
-                    let (clock, latencies) = (process.clone(), latencies.clone());
+                    let write = node.propose(1);
+                    let begun = process.now();
+                    let clock = process.clone();
+                    let latencies = latencies.clone();
                     tokio::spawn(async move {
                         let latency = write
                             .await

@@ -45,7 +45,8 @@ fn write_page<E: Engine>(seed: u64, failed: Failed, directory: &Path) {
     let shrunk = shrink(plan(seed), failed, SHRINK_RUNS_MAX, |plan| {
         run_plan::<E>(plan).err()
     });
-    let (plan, options) = (&shrunk.plan, options::of::<E>(&shrunk.plan));
+    let plan = &shrunk.plan;
+    let options = options::of::<E>(&shrunk.plan);
     let (_, mut recording) = run_recorded::<E, _>(
         plan,
         Files::new,

@@ -48,7 +48,8 @@ impl Probe {
         storage.attach(&identity)?;
         let mut log = storage.log(GroupId(1))?;
         let found = log.attach(&identity)?.outline.last();
-        let (transport, log) = (Arc::new(Mutex::new(transport)), Arc::new(Mutex::new(log)));
+        let transport = Arc::new(Mutex::new(transport));
+        let log = Arc::new(Mutex::new(log));
         let probe = Self {
             transport,
             arrivals: Arc::default(),
@@ -127,7 +128,8 @@ fn exchange(sim: &mut Simulation<Probe>, from: u64, to: u64) -> Vec<u8> {
 
 #[test]
 fn network_faults_lose_duplicate_and_reorder_frames() {
-    let (mut sim, all) = (probes(Setup::new(1, 2)), (0..100).collect::<Vec<_>>());
+    let mut sim = probes(Setup::new(1, 2));
+    let all = (0..100).collect::<Vec<_>>();
     assert_eq!(exchange(&mut sim, 1, 2), all);
     sim.set_network_faults(NetworkFaults {
         lost_one_in: 2,
@@ -157,10 +159,8 @@ fn cut_is_one_way_and_reported_to_sender() {
     sim.cut(1, 2);
     assert!(exchange(&mut sim, 1, 2).is_empty());
     sim.run_for(10 * SECOND);
-    let (connected, unreachable) = (
-        TransportEvent::Connected(NodeId(2)),
-        TransportEvent::Unreachable(NodeId(2)),
-    );
+    let connected = TransportEvent::Connected(NodeId(2));
+    let unreachable = TransportEvent::Unreachable(NodeId(2));
     assert!(
         sender
             .arrivals
@@ -264,7 +264,8 @@ fn hanging_call_fails_the_run() {
 #[should_panic(expected = "is busy without end")]
 fn spinning_task_fails_the_run() {
     probes(Setup::new(8, 1)).call(1, |_, process| async move {
-        let (clock, end) = (process.clock(), process.clock().now() + SECOND);
+        let clock = process.clock();
+        let end = process.clock().now() + SECOND;
         while (0..1000).all(|_| clock.now() < end) {
             tokio::task::yield_now().await;
         }

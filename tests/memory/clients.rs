@@ -220,7 +220,8 @@ async fn assert_memory_is_released(before: usize) {
 async fn requests_without_majority_stay_within_budget<E: Engine>() {
     let _serial = SERIAL.lock().await;
     let member = <Member>::start::<E>(3, NEVER).await;
-    let (requests, sent) = (query(REQUEST_BYTES), AtomicUsize::new(0));
+    let requests = query(REQUEST_BYTES);
+    let sent = AtomicUsize::new(0);
     let before = allocated_bytes();
     let nothing_more_is_taken = async {
         let mut last = 0;

@@ -68,7 +68,8 @@ fn allocated_bytes() -> usize {
 
 /// Runs `work`, and returns the peak heap use in bytes, sampled every 2 ms.
 async fn peak_allocated(work: impl Future<Output = ()>) -> usize {
-    let (peak, is_done) = (AtomicUsize::new(0), AtomicBool::new(false));
+    let peak = AtomicUsize::new(0);
+    let is_done = AtomicBool::new(false);
     let watch = async {
         while !is_done.load(Ordering::Relaxed) {
             peak.fetch_max(allocated_bytes(), Ordering::Relaxed);
@@ -206,7 +207,8 @@ async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     while allocated_bytes() < STATE_BYTES {
         node.propose(Raw(vec![7; MIB - 64].into())).await.unwrap();
     }
-    let (before, path) = (allocated_bytes(), setup.directory("backup"));
+    let before = allocated_bytes();
+    let path = setup.directory("backup");
     let peak = peak_allocated(async {
         let (mut backup, moved) = tokio::io::duplex(MIB);
         let mut file = File::create(&path).await.unwrap();
@@ -229,13 +231,15 @@ async fn backup_streams_state_and_blocks_no_write<E: Engine>() {
     node.shutdown().await;
     drop(node);
 
-    let (before, new) = (allocated_bytes(), log("new"));
+    let before = allocated_bytes();
+    let new = log("new");
     let peak = peak_allocated(async {
         let new_cluster = NewCluster {
             name: "shelf-2".to_owned(),
             members: vec![NodeId(1)],
         };
-        let (file, to) = (File::open(&path).await.unwrap(), (NodeId(1), new));
+        let file = File::open(&path).await.unwrap();
+        let to = (NodeId(1), new);
         let restored =
             restore_backup::<E, _>("shelf", file, &new_cluster, to, BlobStore::default());
         assert!(restored.await.unwrap().0.len() > STATE_BYTES / MIB / 2);

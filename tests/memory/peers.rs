@@ -56,7 +56,8 @@ impl SlowMember {
             });
         let members = setup
             .start_with(move |setup, id| {
-                let (disk, hangs) = (FaultPlan::default(), shared.clone());
+                let disk = FaultPlan::default();
+                let hangs = shared.clone();
                 disk.listen(move |operation, _| {
                     while id == 3 && operation == Operation::Sync && hangs.load(Relaxed) {
                         std::thread::sleep(Duration::from_millis(10));

@@ -38,7 +38,8 @@ fn execute_move<E: Engine>(cluster: &mut Cluster<E>, heartbeat: &Packet<E::Messa
         Move::Idle => pass(cluster, timing().election_timeout_min * 11 / 20),
         Move::HostHeartbeats(id) => {
             let member = cluster.member_mut(id);
-            let (now, engine) = (member.now, member.engine.as_mut().expect("the member runs"));
+            let now = member.now;
+            let engine = member.engine.as_mut().expect("the member runs");
             (1..=3)
                 .filter(|other| *other != id)
                 .for_each(|other| engine.hear_pulse(NodeId(other), now));

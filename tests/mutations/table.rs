@@ -64,7 +64,8 @@ fn for_each<T: Send>(
     work: impl Fn(Mutation) -> T + Sync,
 ) -> BTreeMap<&'static str, T> {
     std::panic::set_hook(Box::new(|_| {})); // the bugs are expected to fail assertions
-    let (next, results) = (AtomicUsize::new(0), Mutex::new(BTreeMap::new()));
+    let next = AtomicUsize::new(0);
+    let results = Mutex::new(BTreeMap::new());
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     thread::scope(|scope| {
         for _ in 0..cores {

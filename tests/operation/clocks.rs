@@ -72,7 +72,8 @@ impl Skewed {
     /// Writes through every member, and asserts that the log time is within 9 s of the real time.
     async fn write(&self) {
         for node in &self.nodes {
-            let (time, real) = (node.propose(()).await.unwrap(), SystemClock::new().wall().0);
+            let time = node.propose(()).await.unwrap();
+            let real = SystemClock::new().wall().0;
             assert!(time.abs_diff(real) < 9_000, "log time is {time} at {real}");
         }
     }

@@ -334,10 +334,8 @@ async fn lines_from_other_threads_name_their_node() {
         }
     }
     let spans_of = |id| places.map(|(cluster, _)| vec![format!("node id={id} cluster={cluster} ")]);
-    let (joined, all) = (
-        BTreeSet::from(spans_of(2)),
-        BTreeSet::from_iter([spans_of(1), spans_of(2)].concat()),
-    );
+    let joined = BTreeSet::from(spans_of(2));
+    let all = BTreeSet::from_iter([spans_of(1), spans_of(2)].concat());
     let spans_with_message = |fragment: &str| -> BTreeSet<_> {
         let lines = capture
             .info_lines()
@@ -439,7 +437,8 @@ async fn transport_names_its_node_and_logs_refusal_once() {
     })
     .await;
     for id in [1, 2] {
-        let (mut distinct, all) = (refusals(id), refusals(id).len());
+        let mut distinct = refusals(id);
+        let all = refusals(id).len();
         distinct.sort();
         distinct.dedup();
         assert_eq!(

@@ -257,7 +257,8 @@ async fn split_into_minorities_reports_no_voter_reaches_majority() {
 #[cfg(feature = "multi-paxos")]
 #[tokio::test(start_paused = true)]
 async fn flexible_quorums_tolerate_failures_beyond_larger_quorum_only() {
-    let (links, clock) = (Links::new(5), VirtualClock::begin());
+    let links = Links::new(5);
+    let clock = VirtualClock::begin();
     let quorums = quorate::config::MultiPaxosConfig::default()
         .phase_1_quorum(Some(4))
         .phase_2_quorum(Some(2));

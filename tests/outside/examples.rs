@@ -57,10 +57,8 @@ fn key_value_with_killed_member_keeps_serving() {
     use tests::ports::free_ports;
     use tests::process::Process;
 
-    let (program, directory) = (
-        programs::example("key_value"),
-        tempfile::tempdir().expect("a temporary directory"),
-    );
+    let program = programs::example("key_value");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let [peers, endpoints] = [(); 2].map(|()| {
         free_ports::<3>()
             .map(|port| format!("127.0.0.1:{port}"))

@@ -45,7 +45,9 @@ pub(crate) fn new_node_requests_addresses_after_version_exchange<E: Engine>() {
     let mut trio = Trio::<E>::new(2100);
     trio.start_fourth(false);
     advance_fourth(&mut trio, 1);
-    let (address, calls, refusal) = ("two:7000".into(), true, None);
+    let address = "two:7000".into();
+    let calls = true;
+    let refusal = None;
     let two = PeerConnection {
         peer: NodeId(2),
         address,

@@ -155,7 +155,8 @@ pub(crate) fn read_with_hung_state_machine_times_out<E: Engine>() {
 /// The proposal reaches the replica after its deadline.
 pub(crate) fn expired_proposal_is_not_appended<E: Engine>() {
     let mut pair = Trio::<E>::pair();
-    let (proposed_at, before) = (pair.now, pair.members[LEADER].standing().last);
+    let proposed_at = pair.now;
+    let before = pair.members[LEADER].standing().last;
     pair.advance(Duration::from_secs(6));
     pair.members[LEADER].propose(proposed_at, Bytes::from_static(b"w"), 1);
     pair.run(8);

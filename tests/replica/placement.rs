@@ -69,7 +69,8 @@ pub(crate) fn preferred_member_that_loses_leadership_backs_off<E: Engine>() {
 
 pub(crate) fn failed_transfer_is_retried_with_growing_backoff<E: Engine>() {
     let (mut trio, leader, preferred) = with_preferred_follower::<E>();
-    let (end, mut attempts) = (trio.now + 40 * SECOND, Vec::new());
+    let end = trio.now + 40 * SECOND;
+    let mut attempts = Vec::new();
     while trio.now < end {
         trio.now = trio.now + STEP;
         for _ in 0..6 {
@@ -104,13 +105,11 @@ pub(crate) fn leader_of_earlier_version_gets_no_report<E: Engine>() {
         ]
         .concat();
         let deliver = |trio: &mut Trio<E>, version: &[u8]| {
-            let (now, frame) = (
-                trio.now,
-                Frame {
-                    head: version.to_vec().into(),
-                    body: Vec::new().into(),
-                },
-            );
+            let now = trio.now;
+            let frame = Frame {
+                head: version.to_vec().into(),
+                body: Vec::new().into(),
+            };
             let event = TransportEvent::Frame {
                 from: NodeId(leader),
                 frame,

@@ -99,17 +99,16 @@ impl<E: Engine> SteppedReplica<E> {
             engine,
             is_hosted: false,
         };
-        let (outline, is_substitute) = (store.log.durable().outline().clone(), store.is_substitute);
+        let outline = store.log.durable().outline().clone();
+        let is_substitute = store.is_substitute;
         let recovered = Recovered {
             store: store.id,
             outline,
             is_substitute,
             notes: Vec::new(),
         };
-        let (replica, state) = (
-            Replica::new(setup, recovered).unwrap(),
-            state.unwrap_or_default(),
-        );
+        let replica = Replica::new(setup, recovered).unwrap();
+        let state = state.unwrap_or_default();
         Self {
             replica,
             store,
@@ -148,7 +147,8 @@ impl<E: Engine> SteppedReplica<E> {
                 self.replica.applied(entry.index);
             }
             ApplyWork::Snapshot => {
-                let (index, log) = (self.applied_index(), self.store.log.durable().outline());
+                let index = self.applied_index();
+                let log = self.store.log.durable().outline();
                 let generation = log
                     .generation_at(index)
                     .expect("the durable log has the snapshot's last entry");
@@ -191,7 +191,8 @@ impl<E: Engine> SteppedReplica<E> {
             self.sending.insert(read.to, newest);
         }
         let (mark, state) = &self.sending[&read.to];
-        let (from, total) = (read.offset as usize, state.len());
+        let from = read.offset as usize;
+        let total = state.len();
         let upto = (from + total.div_ceil(CHUNKS)).min(total);
         let bytes = Bytes::copy_from_slice(&state[from..upto]);
         let chunk = Chunk {
@@ -271,7 +272,8 @@ pub(crate) fn member<E: Engine>(
 ) -> SteppedReplica<E> {
     let mut store = Store::empty(STORE, false);
     store.snapshot = snapshot.map(|mark| (mark, Vec::new()));
-    let (config, engine) = (NodeConfig::default(), E::Options::default());
+    let config = NodeConfig::default();
+    let engine = E::Options::default();
     SteppedReplica::start(
         id,
         Incarnation(1),

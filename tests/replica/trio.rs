@@ -176,7 +176,9 @@ impl<E: Engine> Trio<E> {
     }
 
     fn start_with_members(&mut self, id: u64, disk: Store, initial_members: Membership) {
-        let (now, config, engine) = (self.now, self.config.clone(), E::Options::default());
+        let now = self.now;
+        let config = self.config.clone();
+        let engine = E::Options::default();
         let started = SteppedReplica::start(
             id,
             Incarnation(now.0),
@@ -457,7 +459,8 @@ impl<E: Engine> Trio<E> {
 
     /// Polls node `id`, executes its outputs, and returns its outgoing frames.
     fn poll(&mut self, id: u64) -> Vec<OutgoingFrame> {
-        let (now, member) = (self.now, &mut self.members[id as usize - 1]);
+        let now = self.now;
+        let member = &mut self.members[id as usize - 1];
         let out = member.poll(now, LogTime::ZERO, self.stalled == Some(id));
         assert!(
             self.may_stop || member.stopped().is_none(),

@@ -62,7 +62,10 @@ fn plan(seed: u64, steps: u64) -> Plan {
 /// Runs at least `SEEDS_MIN` seeds, and checks coverage. Samples share the processors, so only that number of seeds is guaranteed.
 fn sample<E: Engine>() {
     let begin = Instant::now();
-    let (mut seeds, mut steps, mut checks, mut simulated) = (0, 0, 0, Duration::ZERO);
+    let mut seeds = 0;
+    let mut steps = 0;
+    let mut checks = 0;
+    let mut simulated = Duration::ZERO;
     let mut counts = BTreeMap::new();
     let lacks = |counts: &_| absent(counts, E::CAPABILITIES, cfg!(feature = "file"));
     while seeds < SEEDS_MIN
@@ -121,19 +124,15 @@ fn sample<E: Engine>() {
 
 fn same_seed_gives_same_trace<E: Engine>() {
     for seed in 0..10 {
-        let (one, two) = (
-            in_model::<E>(&plan(seed, 2000)),
-            in_model::<E>(&plan(seed, 2000)),
-        );
+        let one = in_model::<E>(&plan(seed, 2000));
+        let two = in_model::<E>(&plan(seed, 2000));
         assert_eq!(
             (one.trace, one.steps, one.checks),
             (two.trace, two.steps, two.checks),
             "seed {seed}"
         );
-        let (one, two) = (
-            on_files::<E>(&plan(seed, 500)),
-            on_files::<E>(&plan(seed, 500)),
-        );
+        let one = on_files::<E>(&plan(seed, 500));
+        let two = on_files::<E>(&plan(seed, 500));
         assert_eq!(
             (one.trace, one.steps, one.checks),
             (two.trace, two.steps, two.checks),

@@ -79,10 +79,8 @@ impl Browser {
             .stdout(Stdio::piped())
             .stderr(Stdio::null());
         let mut process = pipes.spawn().unwrap();
-        let (to, from) = (
-            process.stdin.take().unwrap(),
-            BufReader::new(process.stdout.take().unwrap()),
-        );
+        let to = process.stdin.take().unwrap();
+        let from = BufReader::new(process.stdout.take().unwrap());
         let mut browser = Self {
             process,
             to,

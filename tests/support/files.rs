@@ -8,7 +8,8 @@ use std::path::{Path, PathBuf};
 pub fn copy_directory(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("the directory can be created");
     for entry in fs::read_dir(from).expect("the directory exists").flatten() {
-        let (source, target) = (entry.path(), to.join(entry.file_name()));
+        let source = entry.path();
+        let target = to.join(entry.file_name());
         if source.is_dir() {
             copy_directory(&source, &target);
         } else if let Err(error) = fs::copy(&source, target) {

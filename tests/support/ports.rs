@@ -34,7 +34,8 @@ impl Reserved {
             }
             // Processes begin at different blocks, so that a block is rarely used again at once.
             let firsts = PORTS.step_by(BLOCK_LEN.into());
-            let (count, start) = (firsts.len(), std::process::id() as usize % firsts.len());
+            let count = firsts.len();
+            let start = std::process::id() as usize % firsts.len();
             let block = firsts
                 .cycle()
                 .skip(start)

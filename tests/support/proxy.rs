@@ -80,7 +80,8 @@ impl Wire {
             let mut connections = JoinSet::new();
             while let Ok((dialer, _)) = listener.accept().await {
                 let number = counted.connections.fetch_add(1, Ordering::Relaxed) + 1;
-                let (faults, counted) = (faults.clone(), counted.clone());
+                let faults = faults.clone();
+                let counted = counted.clone();
                 connections.spawn(async move {
                     let Ok(mut target) = TcpStream::connect(to).await else {
                         return;

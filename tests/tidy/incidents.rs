@@ -17,7 +17,8 @@ fn rows(table: &str) -> impl Iterator<Item = Row<'_>> {
         .filter_map(|line| line.trim_start_matches("//! ").strip_prefix("| "));
     let rows = lines.filter_map(|line| {
         let mut cells = line.split(" | ");
-        let (number, proof) = (cells.next()?, cells.nth(1)?);
+        let number = cells.next()?;
+        let proof = cells.nth(1)?;
         Some(Row {
             number,
             proof,
@@ -61,7 +62,8 @@ fn violations(row: &Row<'_>, sources: &[Source], caught: &str) -> Vec<String> {
 }
 
 fn assert_sound(table: &str) {
-    let (sources, caught) = (files("rs"), page("docs/dev/seeded-bugs.md"));
+    let sources = files("rs");
+    let caught = page("docs/dev/seeded-bugs.md");
     assert_none(rows(table).flat_map(|row| violations(&row, &sources, &caught)));
 }
 

@@ -178,7 +178,8 @@ fn uncompiled_code(page: &Source, sources: &[Source]) -> Option<String> {
             page.path
         ));
     }
-    let (path, in_guide) = (format!("/docs/{name}.md\")"), format!(" \"{name}\","));
+    let path = format!("/docs/{name}.md\")");
+    let in_guide = format!(" \"{name}\",");
     let includes = |source: &Source| {
         source.text.lines().any(|line| match source.path.as_str() {
             "src/guide.rs" => line.ends_with(&in_guide) && !line.contains("#[cfg(not(doctest))]"),
@@ -297,7 +298,8 @@ fn exists(path: &str) -> bool {
 
 #[test]
 fn crate_without_front_page_is_reported() {
-    let (line, code) = ("//! In short.\n", "mod a;\n");
+    let line = "//! In short.\n";
+    let code = "mod a;\n";
     let short = format!("{line}{code}");
     assert!(front_page_violation(&Source::new("node/src/lib.rs", &short)).is_some());
     assert!(front_page_violation(&Source::new("src/lib.rs", &short)).is_some());

@@ -22,7 +22,9 @@ fn rows(page: &str) -> Vec<Row<'_>> {
 fn parse(line: &str) -> Option<Row<'_>> {
     let mut cells = line.strip_prefix('|')?.split('|').map(str::trim);
     let number = cells.next()?.split(' ').next()?.parse().ok()?;
-    let (here, guarantee, tests) = (cells.next()?, cells.next()?, in_backticks(cells.next()?));
+    let here = cells.next()?;
+    let guarantee = cells.next()?;
+    let tests = in_backticks(cells.next()?);
     // A partial implementation with tests counts as built.
     let built = !here.starts_with("not built yet") || !tests.is_empty();
     let (modules, types) = in_backticks(here)
@@ -103,7 +105,8 @@ fn every_pattern_is_on_the_page_once() {
 
 #[test]
 fn names_on_patterns_page_exist() {
-    let (page, sources) = (page("docs/dev/patterns.md"), files("rs"));
+    let page = page("docs/dev/patterns.md");
+    let sources = files("rs");
     let exists = |path: &str| root().join(path).exists();
     assert_none(
         rows(&page)

@@ -19,7 +19,8 @@ fn violation(line: &str, sources: &[Source]) -> Option<String> {
 
 #[test]
 fn every_test_that_is_skipped_exists() {
-    let (skips, sources) = (page("tests/skips.txt"), files("rs"));
+    let skips = page("tests/skips.txt");
+    let sources = files("rs");
     assert_none(skips.lines().filter_map(|line| violation(line, &sources)));
 }
 

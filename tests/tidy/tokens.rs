@@ -10,7 +10,8 @@ pub(crate) fn outside_tests(text: &str) -> Vec<TokenTree> {
 }
 
 fn without_tests(stream: TokenStream) -> TokenStream {
-    let (mut kept, mut tokens) = (Vec::new(), stream.into_iter());
+    let mut kept = Vec::new();
+    let mut tokens = stream.into_iter();
     while let Some(token) = tokens.next() {
         let TokenTree::Group(group) = token else {
             kept.push(token);

@@ -26,7 +26,8 @@ fn raft() {
 /// Encodes a Raft hard state with this term and no vote.
 #[cfg(feature = "raft")]
 fn raft_hard_state(term: u64) -> bytes::Bytes {
-    let (version, no_vote) = (1, [0; 9]);
+    let version = 1;
+    let no_vote = [0; 9];
     [&[version][..], &term.to_le_bytes(), &no_vote]
         .concat()
         .into()

@@ -79,7 +79,8 @@ impl Batch {
             let mut waited = false;
             let written = poll_fn(|cx| {
                 let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-                let (mut count, mut bytes) = (0, 0);
+                let mut count = 0;
+                let mut bytes = 0;
                 for (slice, piece) in slices.iter_mut().zip(&self.pieces) {
                     if bytes == bytes_max {
                         break;

@@ -81,7 +81,8 @@ impl TcpConfig {
     }
 
     fn check_backoff(&self) -> Result<(), OptionError> {
-        let (min, max) = (self.reconnect_wait_min, self.reconnect_wait_max);
+        let min = self.reconnect_wait_min;
+        let max = self.reconnect_wait_max;
         if max < min {
             let problem =
                 format!("is {max:?}; it must not be below reconnect_wait_min, which is {min:?}");

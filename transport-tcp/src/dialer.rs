@@ -253,7 +253,8 @@ impl Dialer {
         address: &str,
     ) -> Result<(Socket<ByteStream>, Handshake), CloseReason> {
         let stream = self.streams.dial(address).await?;
-        let (security, identity) = (&self.registry.security, &self.registry.identity);
+        let security = &self.registry.security;
+        let identity = &self.registry.identity;
         let mut socket = security
             .connect(stream, identity, self.peer, self.streams.server_name(name))
             .await?;
@@ -290,7 +291,8 @@ impl Dialer {
         self.registry.clear_refusal(self.peer);
         self.outbox.open(handshake.agreement.frame_bytes_max);
         if self.purpose == Purpose::Consensus {
-            let (peer, address) = (self.peer, printable(&self.addresses.address()));
+            let peer = self.peer;
+            let address = printable(&self.addresses.address());
             if let Some(away) = self.addresses.end_outage() {
                 info!(%peer, %address, ?away, "reconnected");
             } else {

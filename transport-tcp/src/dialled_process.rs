@@ -52,7 +52,8 @@ impl DialledProcess {
 
     /// Returns whether the process responds to a new ping within `wait_max`. A pong for an earlier ping does not prove that it still runs.
     pub(crate) async fn is_running(&self, wait_max: Duration) -> bool {
-        let (earlier, mut pongs) = (self.pings.load(Ordering::Relaxed), self.pongs.clone());
+        let earlier = self.pings.load(Ordering::Relaxed);
+        let mut pongs = self.pongs.clone();
         if pongs.has_changed().is_err() {
             return false;
         }

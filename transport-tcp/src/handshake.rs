@@ -78,7 +78,8 @@ impl Handshake {
         let peer_hello = Hello::decode(&received)?;
         match Self::accept_hello(&mut peer_io, registry, &received, &peer_hello, source).await {
             Err(CloseReason::Refused(refusal)) => {
-                let (code, reason) = (refusal.code(), refusal.to_string());
+                let code = refusal.code();
+                let reason = refusal.to_string();
                 // Refusing a clone must not change the status of the connection to the original.
                 if matches!(refusal, Refusal::ClonedDisk { .. }) {
                     registry.report_refusal(peer_hello.from, code, &reason);
@@ -102,7 +103,8 @@ impl Handshake {
         peer_hello: &Hello,
         source: Caller,
     ) -> Result<(Agreement, Arc<PeerProcess>), CloseReason> {
-        let (me, peer) = (registry.identity.node, peer_hello.from);
+        let me = registry.identity.node;
+        let peer = peer_hello.from;
         registry
             .security
             .check_caller(peer_io.socket, &registry.identity, peer)?;

@@ -169,7 +169,8 @@ impl Hello {
         if bytes.len() < TAIL_BYTES {
             return Err(malformed());
         }
-        let (offers, demands) = (bytes.get_u32_le(), bytes.get_u32_le());
+        let offers = bytes.get_u32_le();
+        let demands = bytes.get_u32_le();
         let mut nonce = [0; NONCE_BYTES];
         bytes.copy_to_slice(&mut nonce);
         Ok(Self {
@@ -191,10 +192,12 @@ impl Hello {
 
     /// Negotiates the connection parameters from the peer's hello (`self`) and `local_hello`, or refuses. Both sides reach the same result.
     pub(crate) fn agree(&self, local_hello: &Self) -> Result<Agreement, Refusal> {
-        let (me, peer) = (local_hello.from, self.from);
+        let me = local_hello.from;
+        let peer = self.from;
         let version = *self.versions.end().min(local_hello.versions.end());
         if !self.versions.contains(&version) || !local_hello.versions.contains(&version) {
-            let (theirs, ours) = (self.versions.clone(), local_hello.versions.clone());
+            let theirs = self.versions.clone();
+            let ours = local_hello.versions.clone();
             return Err(Refusal::Version {
                 me,
                 ours,
@@ -203,7 +206,8 @@ impl Hello {
             });
         }
         if self.cluster != local_hello.cluster {
-            let (theirs, ours) = (self.cluster.clone(), local_hello.cluster.clone());
+            let theirs = self.cluster.clone();
+            let ours = local_hello.cluster.clone();
             return Err(Refusal::Cluster {
                 me,
                 ours,
@@ -212,7 +216,8 @@ impl Hello {
             });
         }
         if self.engine != local_hello.engine {
-            let (theirs, ours) = (self.engine.clone(), local_hello.engine.clone());
+            let theirs = self.engine.clone();
+            let ours = local_hello.engine.clone();
             return Err(Refusal::Engine {
                 me,
                 ours,
@@ -253,7 +258,8 @@ impl Hello {
     /// Checks that `self` offers all features that `other` requires.
     fn check_demands_of(&self, other: &Self) -> Result<(), Refusal> {
         let features = other.demands & !self.offers;
-        let (demands, lacks) = (other.from, self.from);
+        let demands = other.from;
+        let lacks = self.from;
         match features {
             0 => Ok(()),
             features if features & feature::SECRET != 0 => {

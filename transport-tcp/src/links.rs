@@ -53,7 +53,9 @@ impl Links {
         peers: &Peers,
         removed_peers: UnboundedSender<NodeId>,
     ) -> Self {
-        let (by_peer, tasks, configured_peers) = (BTreeMap::new(), JoinSet::new(), peers.clone());
+        let by_peer = BTreeMap::new();
+        let tasks = JoinSet::new();
+        let configured_peers = peers.clone();
         let mut links = Self {
             registry,
             runtime,

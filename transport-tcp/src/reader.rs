@@ -54,7 +54,8 @@ impl Reader {
             registry
                 .inbox
                 .inbox_sender(peer, purpose, registry.config.inbox_bytes_max);
-        let (idle_timeout, registry) = (registry.config.silence_max, Arc::clone(registry));
+        let idle_timeout = registry.config.silence_max;
+        let registry = Arc::clone(registry);
         Self {
             registry,
             socket,

@@ -118,7 +118,8 @@ impl Registry {
 
     /// Refuses an authenticated node that is not a peer, and reports the address at which that node listens.
     fn check_is_peer(&self, peer_hello: &Hello, source: Caller) -> Result<(), Refusal> {
-        let (peer, now) = (peer_hello.from, Instant::now());
+        let peer = peer_hello.from;
+        let now = Instant::now();
         let mut state = self.state();
         if state.peers.contains_key(&peer) {
             return Ok(());
@@ -155,7 +156,8 @@ impl Registry {
         let address: Arc<str> = source.listening_on(peer_hello.port).to_string().into();
         match self.running_original(peer_hello).await {
             Some(original) if original.incarnation != peer_hello.incarnation => {
-                let (me, original) = (self.identity.node, Arc::clone(&original.address));
+                let me = self.identity.node;
+                let original = Arc::clone(&original.address);
                 Err(Refusal::ClonedDisk {
                     me,
                     node: peer_hello.from,
@@ -197,7 +199,8 @@ impl Registry {
     ) -> Result<Arc<PeerProcess>, Refusal> {
         let peer = peer_hello.from;
         let mut state = self.state();
-        let (incarnation, store) = (peer_hello.incarnation, peer_hello.store);
+        let incarnation = peer_hello.incarnation;
+        let store = peer_hello.store;
         let recorded = state.stores.get(&peer).copied();
         let processes = state
             .processes

@@ -72,7 +72,8 @@ impl Tcp {
         me: impl Into<NodeId>,
         peers: impl Into<Peers>,
     ) -> Result<Self, TransportError> {
-        let (me, peers) = (me.into(), peers.into());
+        let me = me.into();
+        let peers = peers.into();
         let Some(address) = peers.address(me) else {
             return Err(TransportError(format!(
                 "node {me} is not among its peers; add its own address"
@@ -254,7 +255,8 @@ impl Transport for Tcp {
                 })?
                 .into(),
         };
-        let (config, security) = (self.config.clone(), self.security.clone());
+        let config = self.config.clone();
+        let security = self.security.clone();
         let registry = Arc::new(Registry::new(
             identity.clone(),
             self.local_addr.port(),

@@ -334,11 +334,9 @@ impl Sources {
     }
 
     fn load(&self) -> Result<TlsConfigs, TransportError> {
-        let (certificate, key, authority) = (
-            self.certificate.read()?,
-            self.key.read()?,
-            self.authority.read()?,
-        );
+        let certificate = self.certificate.read()?;
+        let key = self.key.read()?;
+        let authority = self.authority.read()?;
         let own_certificate = Certificate::parse(&certificate, &key, "the node's")?;
         let authorities = tls::authorities(
             &authority,

@@ -53,12 +53,11 @@ async fn next_frame(tcp: &mut Tcp) -> Frame {
 /// Simulates a follower that keeps log entries, which arrive between short-lived large frames.
 #[tokio::test]
 async fn retained_frame_holds_little_extra_memory() {
-    let (a, b) = (
-        Tcp::listen("127.0.0.1:0").await.unwrap(),
-        Tcp::listen("127.0.0.1:0").await.unwrap(),
-    );
+    let a = Tcp::listen("127.0.0.1:0").await.unwrap();
+    let b = Tcp::listen("127.0.0.1:0").await.unwrap();
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
-    let (mut a, mut b) = (attach(a, 1, peers), attach(b, 2, peers));
+    let mut a = attach(a, 1, peers);
+    let mut b = attach(b, 2, peers);
     for (entry_bytes, count, bytes_per_entry_max) in [(18, 2_000, 500), (40 << 10, 200, 100 << 10)]
     {
         let entry = Frame {

@@ -47,7 +47,8 @@ fn copy_sources(sh: &Shell, to: &Utf8Path) -> Result<()> {
         chapters.insert(resolve(INDEX, target));
         resolve(INDEX, target)
     });
-    let (mut queue, mut copied) = (Vec::from_iter(chapters.clone()), BTreeSet::new());
+    let mut queue = Vec::from_iter(chapters.clone());
+    let mut copied = BTreeSet::new();
     while let Some(path) = queue.pop() {
         if !copied.insert(path.clone()) {
             continue;
@@ -124,7 +125,8 @@ fn resolve(from: &str, target: &str) -> String {
 
 /// Passes the path of each link to a local file to `replace`, and returns the Markdown with the new paths. Ignores code blocks.
 fn replace_links(markdown: &str, mut replace: impl FnMut(&str) -> String) -> String {
-    let (mut result, mut is_code) = (String::new(), false);
+    let mut result = String::new();
+    let mut is_code = false;
     for line in markdown.split_inclusive('\n') {
         is_code ^= line.trim_start().starts_with("```");
         let is_definition = line.starts_with('[') && !line.contains("](");

@@ -28,7 +28,8 @@ pub(crate) fn etcd_clients(project: &Project) -> Result<()> {
 
 /// Compares quorate-etcd with etcd 3.5 and its etcdctl, from Debian 13.
 pub(crate) fn etcd_3_5(project: &Project) -> Result<()> {
-    let (sh, directory) = (project.shell()?, project.target().join("tools/etcd-3.5"));
+    let sh = project.shell()?;
+    let directory = project.target().join("tools/etcd-3.5");
     require(&sh, &["curl"])?;
     run_skippable(cmd!(
         sh,

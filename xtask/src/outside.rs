@@ -173,7 +173,9 @@ tracing-subscriber = "0.3"
             &directory.join(format!("node-{id}.log")),
         )
     };
-    let (first, _second, _third) = (start("1")?, start("2")?, start("3")?);
+    let first = start("1")?;
+    let _second = start("2")?;
+    let _third = start("3")?;
     let add = |amount: &str, total: u64| {
         let printed = cmd!(sh, "{counter} add {amount}").read()?;
         ensure!(
@@ -225,7 +227,8 @@ fn operate_counter(
             .filter_map(|line| Some(line.split_once("the counter is ")?.1.to_owned()))
             .collect()
     };
-    let (printed, expected) = (totals(&output), totals(&commands));
+    let printed = totals(&output);
+    let expected = totals(&commands);
     ensure!(
         !printed.is_empty() && printed == expected,
         "the counter was {printed:?} instead of {expected:?}"

@@ -34,7 +34,8 @@ pub(crate) fn run_all(project: &Project, steps: &[&Step], may_skip: bool) -> Res
     let start = Instant::now();
     let has_foreground = steps.iter().any(|step| step.lane == Lane::Foreground);
     // Cargo may replace this program during the run. `current_exe` then returns a path that does not exist.
-    let (xtask, logs) = (env::current_exe()?, project.target().join("xtask/logs"));
+    let xtask = env::current_exe()?;
+    let logs = project.target().join("xtask/logs");
     fs::create_dir_all(&logs)?;
     let run_lane = |lane: Lane| -> Result<Vec<Report>> {
         let has_log = lane == Lane::Background && has_foreground;

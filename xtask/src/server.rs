@@ -13,7 +13,8 @@ pub(crate) struct Server(Child);
 impl Server {
     /// Starts `command` with its output in the file `log`.
     pub(crate) fn start(command: Cmd<'_>, log: &Path) -> Result<Self> {
-        let (line, log) = (command.to_string(), File::create(log)?);
+        let line = command.to_string();
+        let log = File::create(log)?;
         let child = Command::from(command)
             .stdout(log.try_clone()?)
             .stderr(log)

@@ -9,7 +9,8 @@ use crate::tlc::{Bounds, Configuration, Tlc, entries, files};
 
 /// Checks the configurations with exactly these bounds, and their seeded bugs.
 pub(crate) fn check(project: &Project, bounds: Bounds) -> Result<()> {
-    let (tlc, mut failures) = (Tlc::find(project, bounds)?, Vec::new());
+    let tlc = Tlc::find(project, bounds)?;
+    let mut failures = Vec::new();
     for directory in entries(&project.root().join("spec"))?
         .into_iter()
         .filter(|path| path.is_dir())
@@ -76,7 +77,8 @@ fn check_configuration(
     let (initial, rest) = specification
         .split_at_checked(1)
         .context("a specification has no name")?;
-    let (module, mut failures) = (initial.to_uppercase() + rest, Vec::new());
+    let module = initial.to_uppercase() + rest;
+    let mut failures = Vec::new();
 
     let directory = tlc.prepare(&format!("{specification}/{name}"), &[source])?;
     let output = tlc.run(&directory, &module, &configuration.without_bug())?;
@@ -134,12 +136,12 @@ pub(crate) fn traces(project: &Project, bounds: Bounds) -> Result<()> {
 fn validate(tlc: &Tlc, specification: &Utf8Path, recordings: &Utf8Path) -> Result<()> {
     let source = specification.join("trace");
     let configuration = read_configuration(&source.join("Trace.cfg"))?;
-    let (mut missed, mut failures, mut rejected) = (configuration.reaches.clone(), Vec::new(), 0);
+    let mut missed = configuration.reaches.clone();
+    let mut failures = Vec::new();
+    let mut rejected = 0;
     for path in files(recordings, "tla")? {
-        let (name, recording) = (
-            path.file_stem().unwrap_or_default(),
-            tlc.sh.read_file(&path)?,
-        );
+        let name = path.file_stem().unwrap_or_default();
+        let recording = tlc.sh.read_file(&path)?;
         let directory = tlc.prepare(&format!("traces/{name}"), &[specification, &source])?;
         tlc.sh
             .write_file(directory.join("Recording.tla"), &recording)?;

@@ -42,7 +42,8 @@ impl TestBuild {
     /// Builds all programs and examples. A step builds the tests that it runs.
     pub(crate) fn new(project: &Project) -> Result<Self> {
         let arguments = select(project, |_| true);
-        let (sh, programs) = (project.shell()?, project.target().join("debug"));
+        let sh = project.shell()?;
+        let programs = project.target().join("debug");
         let selected = &arguments;
         cmd!(
             sh,

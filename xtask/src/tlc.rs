@@ -43,8 +43,10 @@ pub(crate) struct Input {
 impl Configuration {
     pub(crate) fn parse(text: String) -> Result<Self> {
         ensure!(text.contains(NO_BUG), "the configuration lacks `{NO_BUG}`");
-        let (mut bounds, mut properties, mut bugs, mut reaches) =
-            (Bounds::Small, Vec::new(), Vec::new(), Vec::new());
+        let mut bounds = Bounds::Small;
+        let mut properties = Vec::new();
+        let mut bugs = Vec::new();
+        let mut reaches = Vec::new();
         for line in text.lines() {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 ["INVARIANT" | "PROPERTY", name] => properties.push(name.to_owned()),
@@ -77,7 +79,8 @@ impl Configuration {
 
     /// Returns the input that checks all properties, and prints each predicate of `reaches` when it first holds.
     pub(crate) fn without_bug(&self) -> Input {
-        let (mut definitions, mut configuration) = (String::new(), self.text.clone());
+        let mut definitions = String::new();
+        let mut configuration = self.text.clone();
         for (register, predicate) in (100..).zip(&self.reaches) {
             let _ = writeln!(
                 definitions,
@@ -159,7 +162,8 @@ pub(crate) struct Tlc {
 impl Tlc {
     /// Fails with [`Skipped`] unless Java and TLC are installed.
     pub(crate) fn find(project: &Project, bounds: Bounds) -> Result<Self> {
-        let (sh, jar) = (project.shell()?, project.root().join(JAR));
+        let sh = project.shell()?;
+        let jar = project.root().join(JAR);
         require(&sh, &["java"])?;
         ensure!(
             jar.is_file(),
@@ -194,15 +198,13 @@ impl Tlc {
 
     /// Checks `module` in a prepared directory, and saves the output there as `output.txt`.
     pub(crate) fn run(&self, directory: &Utf8Path, module: &str, input: &Input) -> Result<Output> {
-        let (
-            Self {
-                sh,
-                jar,
-                options,
-                runs,
-            },
-            start,
-        ) = (self, Instant::now());
+        let Self {
+            sh,
+            jar,
+            options,
+            runs,
+        } = self;
+        let start = Instant::now();
         let _entered = sh.push_dir(directory);
         let definitions = &input.definitions;
         sh.write_file(
@@ -231,10 +233,8 @@ impl Tlc {
         );
         sh.write_file("output.txt", &output.0)?;
         sh.remove_path("states")?;
-        let (name, states) = (
-            directory.strip_prefix(runs)?,
-            output.states().unwrap_or_default(),
-        );
+        let name = directory.strip_prefix(runs)?;
+        let states = output.states().unwrap_or_default();
         println!(
             "{:<64}{states:>9} states{:>5} s",
             name.as_str(),

@@ -186,7 +186,8 @@ impl StreamingCall<'_> {
     ) -> Result<BackupInfo, Error> {
         let (mut copy, copied) = duplex(CHUNK_BYTES_MAX);
         let writing = async move {
-            let (mut chunk, mut bytes) = (first, 0);
+            let mut chunk = first;
+            let mut bytes = 0;
             loop {
                 if let Err(error) = to.write_all(&chunk).await {
                     return refused(format!(

@@ -155,7 +155,8 @@ mod tests {
                 attempts.record_failure(error).await.unwrap();
                 waited.push(begun.elapsed());
             }
-            let (none, second) = (Duration::ZERO, pause.saturating_mul(2).min(BACKOFF_MAX));
+            let none = Duration::ZERO;
+            let second = pause.saturating_mul(2).min(BACKOFF_MAX);
             let first = waited[2];
             assert!(
                 first > none && (first == pause || pause > BACKOFF_MAX),

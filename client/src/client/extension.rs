@@ -30,7 +30,8 @@ impl<R: ExtensionRequest> ExtensionClient<R> {
         addresses: impl IntoIterator<Item = impl Into<String>>,
         credentials: impl Into<ClientCredentials>,
     ) -> Self {
-        let (cluster, credentials) = (cluster.into(), credentials.into());
+        let cluster = cluster.into();
+        let credentials = credentials.into();
         let member = |address| {
             Remote::of_extension(R::EXTENSION, cluster.clone(), address, credentials.clone())
         };

@@ -127,7 +127,8 @@ impl Remote {
         credentials: ClientCredentials,
         connect_timeout: Duration,
     ) -> Self {
-        let (connection, unresponsive_since) = (Arc::default(), Mutex::default());
+        let connection = Arc::default();
+        let unresponsive_since = Mutex::default();
         let inner = RemoteInner {
             cluster,
             destination,
@@ -208,7 +209,9 @@ impl Remote {
         members: impl IntoIterator<Item = (impl Into<NodeId>, impl Into<String>)>,
         credentials: impl Into<ClientCredentials>,
     ) -> impl Iterator<Item = (NodeId, Arc<dyn Endpoint>)> {
-        let (cluster, group, credentials) = (cluster.into(), group.into(), credentials.into());
+        let cluster = cluster.into();
+        let group = group.into();
+        let credentials = credentials.into();
         let members: Vec<(NodeId, String)> = members
             .into_iter()
             .map(|(member, address)| (member.into(), address.into()))

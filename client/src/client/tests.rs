@@ -81,7 +81,8 @@ async fn expired_session_reopening_respects_deadline() {
         ..ClientConfig::default()
     };
     let client = Client::<Sum>::with_config([(NodeId(1), member)], config.clone());
-    let (other, begun) = (client.clone(), Instant::now());
+    let other = client.clone();
+    let begun = Instant::now();
     let first = tokio::spawn(async move { (client.execute(&1).await, begun.elapsed()) });
     sleep(FIRST_REPLY_DELAY / 2).await;
     let second = tokio::spawn(async move { other.execute(&1).await });
@@ -104,7 +105,8 @@ struct HighLatency {
 impl Endpoint for HighLatency {
     async fn ask(&self, request: Request) -> Result<Reply, Error> {
         sleep(self.round_trip).await;
-        let (session, mut expiries) = (SessionId::default(), self.expiries.lock().unwrap());
+        let session = SessionId::default();
+        let mut expiries = self.expiries.lock().unwrap();
         if let Request::Session {
             op: SessionOp::Open { idle_max_ms },
             ..

@@ -176,7 +176,8 @@ impl Sources for Files {
             &authority,
             "give the authority that signs the members' certificates",
         )?;
-        let (mut audit, mut identity) = (CertificateAudit::default(), None);
+        let mut audit = CertificateAudit::default();
+        let mut identity = None;
         audit.add_authorities(&authority, &self.authority);
         if let Some((certificate, key)) = &self.client_certificate {
             let parsed = Certificate::parse(&certificate.read()?, &key.read()?, "the client's")?;

@@ -184,7 +184,8 @@ mod tests {
 
     #[test]
     fn admin_call_round_trips() {
-        let (node, address) = (NodeId(7), || "node-7.example:7000".to_owned());
+        let node = NodeId(7);
+        let address = || "node-7.example:7000".to_owned();
         for call in [
             AdminCall::Status,
             AdminCall::Members,

@@ -83,7 +83,9 @@ mod tests {
     use super::*;
 
     fn samples() -> Vec<GroupStatus> {
-        let (group, leader, applied) = (GroupId(u32::MAX - 1), Some(NodeId(3)), Index(9));
+        let group = GroupId(u32::MAX - 1);
+        let leader = Some(NodeId(3));
+        let applied = Index(9);
         let served = GroupStatus {
             group,
             role: Some(Role::Learner),

@@ -112,7 +112,8 @@ mod tests {
     #[test]
     fn reload_skips_dropped_configurations() {
         let file = || Arc::new(AtomicBool::new(true));
-        let (entry, other) = (file(), file());
+        let entry = file();
+        let other = file();
         let original = Reloadable::new(Files(vec![entry])).unwrap();
         let derived = original
             .clone()

@@ -156,10 +156,8 @@ fn frame(number: u64, body: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::zeroed(HEADER_BYTES);
     number.put(&mut out);
     body(&mut out);
-    let (len, checksum) = (
-        (out.len() - HEADER_BYTES) as u32,
-        crc32c::crc32c(&out[HEADER_BYTES..]),
-    );
+    let len = (out.len() - HEADER_BYTES) as u32;
+    let checksum = crc32c::crc32c(&out[HEADER_BYTES..]);
     out[..4].copy_from_slice(&len.to_le_bytes());
     out[4..HEADER_BYTES].copy_from_slice(&checksum.to_le_bytes());
     out.freeze()
@@ -431,7 +429,8 @@ mod tests {
             index: Index(7),
             offset: 3,
         };
-        let (index, text) = (Index(9), || "why".to_owned());
+        let index = Index(9);
+        let text = || "why".to_owned();
         vec![
             Ok(Reply::Session(index, SessionAnswer::Opened(session))),
             Ok(Reply::Session(

@@ -172,10 +172,8 @@ pub(crate) async fn send_chunks(
     number: u64,
     replies: &mpsc::Sender<Outgoing>,
 ) {
-    let (slots, mut chunk) = (
-        Arc::new(Semaphore::new(CHUNKS_MAX)),
-        vec![0; CHUNK_BYTES_MAX],
-    );
+    let slots = Arc::new(Semaphore::new(CHUNKS_MAX));
+    let mut chunk = vec![0; CHUNK_BYTES_MAX];
     loop {
         let len = match timeout(HEARTBEAT_INTERVAL, from.read(&mut chunk)).await {
             Ok(Ok(len @ 1..)) => len,

@@ -143,7 +143,9 @@ async fn read_requests(
         let Ok((number, call)) = wire::decode_call(contents) else {
             break;
         };
-        let (handler, limits, replies) = (handler.clone(), limits.clone(), replies.clone());
+        let handler = handler.clone();
+        let limits = limits.clone();
+        let replies = replies.clone();
         in_flight.spawn(async move {
             let is_read_only = call.permission() == Some(Permission::Read);
             let serving = async {

@@ -190,7 +190,8 @@ impl ClientListener {
             cluster, node: id, ..
         } = &*self.shared;
         if (node.cluster(), node.id()) != (cluster, *id) {
-            let (other, other_cluster) = (node.id(), node.cluster());
+            let other = node.id();
+            let other_cluster = node.cluster();
             let reason = format!(
                 "this listener belongs to node {id} of {cluster}, not to node {other} of {other_cluster}; open another listener"
             );
@@ -277,11 +278,9 @@ impl Shared {
         config
             .check()
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-        let (access, clients, limits) = (
-            Arc::new(access),
-            Arc::default(),
-            Arc::new(Limits::new(node, config)),
-        );
+        let access = Arc::new(access);
+        let clients = Arc::default();
+        let limits = Arc::new(Limits::new(node, config));
         let (served, managed, extensions) = Default::default();
         Ok(Arc::new(Self {
             cluster,
@@ -315,10 +314,8 @@ impl Shared {
     fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
         // Connections that do not come from a TCP listener have port 0.
         let bound = (self.address.port() != 0).then(|| self.address.to_string());
-        let (address, access) = (
-            self.limits.config.advertised_address.clone().or(bound),
-            self.access.clone(),
-        );
+        let address = self.limits.config.advertised_address.clone().or(bound);
+        let access = self.access.clone();
         move |findings| {
             access.check_health(findings);
             if address.is_some() {
@@ -328,17 +325,15 @@ impl Shared {
     }
 
     fn serve_group(&self, node: AnyNode, query: QueryFn) {
-        let (group, service) = (
-            node.group(),
-            Arc::new(GroupService::new(
-                node,
-                query,
-                self.host.clone(),
-                self.limits.clone(),
-                self.access.clone(),
-                self.health_check(),
-            )),
-        );
+        let group = node.group();
+        let service = Arc::new(GroupService::new(
+            node,
+            query,
+            self.host.clone(),
+            self.limits.clone(),
+            self.access.clone(),
+            self.health_check(),
+        ));
         let replaced = lock(&self.served).insert(group, service);
         replaced.inspect(|service| service.close());
     }

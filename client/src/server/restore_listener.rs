@@ -82,7 +82,8 @@ impl AsyncRead for BackupUpload {
         cx: &mut Context<'_>,
         bytes: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (capacity, before) = (bytes.remaining(), bytes.filled().len());
+        let capacity = bytes.remaining();
+        let before = bytes.filled().len();
         let read = Pin::new(&mut self.from).poll_read(cx, bytes);
         let has_ended =
             matches!(read, Poll::Ready(Ok(()))) && bytes.filled().len() == before && capacity > 0;
@@ -144,13 +145,12 @@ impl RestoreListener {
             );
         }
         let (upload_sender, uploads) = mpsc::channel(1);
-        let (shared, upload_lock) = (
-            Arc::new((cluster.clone(), access)),
-            Arc::<Mutex<()>>::default(),
-        );
+        let shared = Arc::new((cluster.clone(), access));
+        let upload_lock = Arc::<Mutex<()>>::default();
         let run_handshake = move |stream, admission: Admission| {
-            let (shared, upload_lock, upload_sender) =
-                (shared.clone(), upload_lock.clone(), upload_sender.clone());
+            let shared = shared.clone();
+            let upload_lock = upload_lock.clone();
+            let upload_sender = upload_sender.clone();
             async move {
                 if let Some(mut upload) =
                     run_handshake(stream, &shared.0, &shared.1, &admission).await
@@ -191,13 +191,11 @@ impl RestoreListener {
         machine: impl Fn() -> S,
     ) -> S {
         let members = members.into_iter().map(Into::into).collect();
-        let (new, node) = (
-            NewCluster {
-                name: self.cluster.to_string(),
-                members,
-            },
-            node.into(),
-        );
+        let new = NewCluster {
+            name: self.cluster.to_string(),
+            members,
+        };
+        let node = node.into();
         let restore = async |backup| {
             restore_backup::<E, _>(old, backup, &new, (node, open_log()?), machine()).await
         };
@@ -230,10 +228,8 @@ impl RestoreListener {
                     reader,
                     writer,
                 } = &mut upload;
-                let (restoring, receiving) = (
-                    pin!(restore(backup)),
-                    pin!(receive(reader, to, &is_complete)),
-                );
+                let restoring = pin!(restore(backup));
+                let receiving = pin!(receive(reader, to, &is_complete));
                 let restoring = async {
                     match select(restoring, receiving).await {
                         Either::Left((restored, _)) => restored,

@@ -125,7 +125,8 @@ async fn handle_call(
         replies,
     }: Caller<'_>,
 ) -> (CallResult, Option<ResponsePermit>) {
-    let (required_permission, mut reserved) = (call.permission().unwrap_or(Permission::Read), None);
+    let required_permission = call.permission().unwrap_or(Permission::Read);
+    let mut reserved = None;
     let reply = match call {
         _ if required_permission > permission => Err(Error::Refused {
             reason: server.access.denial(permission, required_permission),

@@ -171,7 +171,8 @@ impl ListenerTls {
     /// # Errors
     /// If the certificate or the key is invalid, as for [`reload`](Self::reload); nothing changes then.
     pub fn replace(&self, certificate: &[u8], key: &[u8]) -> Result<(), TransportError> {
-        let (certificate, key) = (Source::from(certificate), Source::from(key));
+        let certificate = Source::from(certificate);
+        let key = Source::from(key);
         self.files
             .reload(|files| (files.certificate, files.key) = (certificate.clone(), key.clone()))
     }
@@ -272,7 +273,8 @@ impl Sources for Files {
             audit.add_authorities(&content, issuer);
             audit.require_issuer(&certificate, CertificateUsage::Server, &content, issuer);
         }
-        let (mut admitted, mut all) = (Vec::new(), RootCertStore::empty());
+        let mut admitted = Vec::new();
+        let mut all = RootCertStore::empty();
         for (permission, authority) in &self.admitted {
             let remedy = "give the authority that signs the clients' certificates";
             let content = authority.read()?;

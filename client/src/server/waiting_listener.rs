@@ -37,10 +37,8 @@ impl WaitingListener {
         access: ClientAccess,
         reason: impl Fn() -> String + Send + Sync + 'static,
     ) -> io::Result<Self> {
-        let (incoming, shared) = (
-            incoming.into(),
-            Arc::new((cluster.to_owned(), access, reason)),
-        );
+        let incoming = incoming.into();
+        let shared = Arc::new((cluster.to_owned(), access, reason));
         let refuse = move |stream, _| {
             let shared = shared.clone();
             async move {
@@ -56,7 +54,8 @@ impl WaitingListener {
                 let _ = timeout(HANDSHAKE_TIMEOUT, handshake).await;
             }
         };
-        let (address, mut accepting) = (incoming.local_addr(), JoinSet::new());
+        let address = incoming.local_addr();
+        let mut accepting = JoinSet::new();
         accepting.spawn_on(accept(incoming, 0, refuse), &runtime()?);
         Ok(Self { address, accepting })
     }

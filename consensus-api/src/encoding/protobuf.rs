@@ -28,7 +28,8 @@ fn explain<T>(error: &DecodeError) -> String {
 
 impl<T: Message + Default + 'static> Payload for Protobuf<T> {
     fn encode(&self, out: &mut BytesMut) -> Result<(), PayloadError> {
-        let (start, len) = (out.len(), self.0.encoded_len());
+        let start = out.len();
+        let len = self.0.encoded_len();
         if len > BODY_BYTES_MAX {
             return Err(too_large());
         }

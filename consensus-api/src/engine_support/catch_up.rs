@@ -113,7 +113,8 @@ impl CatchUp {
         (leader, current): (NodeId, &Membership),
         progress: impl Fn(NodeId) -> Option<(Index, Time)>,
     ) -> Option<NodeId> {
-        let (began, timeout) = (self.began.0, timeout.max(timing.election_timeout_max));
+        let began = self.began.0;
+        let timeout = timeout.max(timing.election_timeout_max);
         let is_store_recorded =
             |member| current.store(leader).is_none() || current.store(member).is_some();
         for voter in &mut self.future_voters {

@@ -45,10 +45,8 @@ impl Succession {
     /// Returns the position of `node`. The order depends on the leader's store, so it differs from group to group.
     fn of(node: NodeId, leader: NodeId, members: &Membership) -> Self {
         let others = || members.voters().iter().filter(|voter| **voter != leader);
-        let (count, position) = (
-            others().count().max(1) as u32,
-            others().position(|voter| *voter == node),
-        );
+        let count = others().count().max(1) as u32;
+        let position = others().position(|voter| *voter == node);
         let first =
             Prng(members.store(leader).unwrap_or_default().0 as u64).below(count.into()) as u32;
         Self {
@@ -61,8 +59,12 @@ impl Succession {
 impl ElectionTimers {
     /// Creates the timers of a member that starts at `now` and waits for a leader. `seed` is [`Setup::seed`](crate::Setup::seed).
     pub fn new(timing: Timing, now: Time, seed: u64, node: NodeId) -> Self {
-        let (timeout, random) = (timing.election_timeout_max, Prng::of(seed, node));
-        let (election, contact, leads_since, votes_from) = (now, now, now, now);
+        let timeout = timing.election_timeout_max;
+        let random = Prng::of(seed, node);
+        let election = now;
+        let contact = now;
+        let leads_since = now;
+        let votes_from = now;
         let mut timers = Self {
             timing,
             now,

@@ -183,11 +183,10 @@ mod tests {
             incarnation: Incarnation(9),
             sequence: 9,
         };
-        let (mut handover, mut effects) = (Handover::default(), Effects::<()>::new());
-        let (request, generation) = (
-            TransferRequest::new(request, Some(TARGET)),
-            Generation::new(3, THIS),
-        );
+        let mut handover = Handover::default();
+        let mut effects = Effects::<()>::new();
+        let request = TransferRequest::new(request, Some(TARGET));
+        let generation = Generation::new(3, THIS);
         let timing = Timing::default();
         handover.on_request(
             request,
@@ -249,7 +248,8 @@ mod tests {
 
     #[test]
     fn removed_leader_transfers_or_steps_down() {
-        let (mut handover, timing) = (Handover::default(), Timing::default());
+        let mut handover = Handover::default();
+        let timing = Timing::default();
         assert!(handover.retire(None, Time::ZERO, &timing));
         assert!(!handover.retire(Some(TARGET), Time::ZERO, &timing));
         assert_eq!(handover.ask(|_| true), Some(TARGET));
@@ -261,7 +261,8 @@ mod tests {
 
     #[test]
     fn check_idle_during_transfer_or_change_rejects() {
-        let (idle, busy) = (Handover::default(), requested());
+        let idle = Handover::default();
+        let busy = requested();
         assert_eq!(idle.check_idle(false, false), Ok(()));
         assert_eq!(idle.check_idle(false, true), Err(TransferRequest::SETTLING));
         assert_eq!(idle.check_idle(true, true), Err(TransferRequest::CHANGING));

@@ -248,14 +248,16 @@ mod tests {
     impl Leader {
         /// Creates a leader that has accepted a request for `target` and appended the first membership, if any.
         fn requested(target: &Membership) -> Self {
-            let (change, current) = (MembershipChange::default(), members(&[1, 2, 3], &[]));
+            let change = MembershipChange::default();
+            let current = members(&[1, 2, 3], &[]);
             let mut leader = Self {
                 change,
                 current,
                 effects: Effects::new(),
             };
             let generation = Generation::new(3, LEADER);
-            let (request, at) = ((REQUEST, target.clone()), (BEGIN, Index(100)));
+            let request = (REQUEST, target.clone());
+            let at = (BEGIN, Index(100));
             let Leader {
                 change,
                 current,
@@ -299,8 +301,10 @@ mod tests {
             None,
             "node 4 has not caught up yet"
         );
-        let (timing, timeout) = (Timing::default(), Duration::from_secs(60));
-        let (at, reached) = ((BEGIN, Index(100)), |_| Some((Index(100), BEGIN)));
+        let timing = Timing::default();
+        let timeout = Duration::from_secs(60);
+        let at = (BEGIN, Index(100));
+        let reached = |_| Some((Index(100), BEGIN));
         let late =
             leader
                 .change
@@ -391,11 +395,10 @@ mod tests {
         let many = |from: u64| (from..from + Membership::MEMBERS_MAX as u64).map(NodeId);
         let current =
             Membership::new([LEADER], [], many(10_000)).expect("the learners are within the limit");
-        let (target, mut effects) = (
-            Membership::of_voters(many(1)).expect("the voters are within the limit"),
-            Effects::<()>::new(),
-        );
-        let (mut change, at) = (MembershipChange::default(), (BEGIN, Index(1)));
+        let target = Membership::of_voters(many(1)).expect("the voters are within the limit");
+        let mut effects = Effects::<()>::new();
+        let mut change = MembershipChange::default();
+        let at = (BEGIN, Index(1));
         let refused = change.on_request(
             (REQUEST, target),
             Ok(Generation::ZERO),

@@ -257,7 +257,8 @@ mod tests {
 
     #[test]
     fn lease_starts_at_newest_echoed_round() {
-        let (mut reads, second) = (ReadQueue::default(), Duration::from_secs(1));
+        let mut reads = ReadQueue::default();
+        let second = Duration::from_secs(1);
         for at in 1..=3 {
             reads.begin_round(Time::ZERO + second * at, second * 2);
         }

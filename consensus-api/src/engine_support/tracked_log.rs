@@ -287,7 +287,8 @@ mod tests {
 
     #[test]
     fn late_completion_of_overwritten_write_is_not_durable() {
-        let (mut log, mut effects) = (empty(), Effects::new());
+        let mut log = empty();
+        let mut effects = Effects::new();
         let replaced = write(&mut log, &mut effects, noops(1..=5));
         let later = write(
             &mut log,
@@ -304,7 +305,9 @@ mod tests {
 
     #[test]
     fn disk_is_hung_after_write_pending_for_election_timeout() {
-        let (mut log, mut effects, timing) = (empty(), Effects::new(), Timing::default());
+        let mut log = empty();
+        let mut effects = Effects::new();
+        let timing = Timing::default();
         let late = Time::ZERO + timing.election_timeout_min;
         assert!(!log.is_disk_hung(late, &timing));
         let seq = write(&mut log, &mut effects, noops(1..=1));
@@ -315,7 +318,8 @@ mod tests {
 
     #[test]
     fn watermark_is_piggybacked_every_64_entries() {
-        let (mut log, mut effects) = (empty(), Effects::<()>::new());
+        let mut log = empty();
+        let mut effects = Effects::<()>::new();
         write(&mut log, &mut effects, noops(1..=99));
         log.write_watermark(Index(63), &mut effects);
         assert!(
@@ -331,7 +335,8 @@ mod tests {
 
     #[test]
     fn compact_removes_prefix_and_keeps_suffix() {
-        let (mut log, mut effects) = (empty(), Effects::<()>::new());
+        let mut log = empty();
+        let mut effects = Effects::<()>::new();
         write(&mut log, &mut effects, noops(1..=9));
         let members = |id| Membership::of_voters([NodeId(id)]).expect("the membership is valid");
         let mark = |index| SnapshotMark {

@@ -113,7 +113,8 @@ impl LogSummary {
 
     /// Puts an entry at its index and replaces any entry there.
     pub fn put(&mut self, entry: &Entry) {
-        let (index, generation) = (entry.index, entry.generation);
+        let index = entry.index;
+        let generation = entry.generation;
         if index > self.compacted {
             let is_last = self.last() < index;
             self.insert_range(Run {
@@ -172,7 +173,8 @@ impl LogSummary {
         if at == 0 || at >= self.runs.len() {
             return;
         }
-        let (before, run) = (self.runs[at - 1], self.runs[at]);
+        let before = self.runs[at - 1];
+        let run = self.runs[at];
         if before.last.next() == run.first && before.generation == run.generation {
             self.runs[at - 1].last = run.last;
             self.runs.remove(at);
@@ -185,7 +187,8 @@ impl LogSummary {
         if start >= end {
             return;
         }
-        let (low, high) = (self.runs[start], self.runs[end - 1]);
+        let low = self.runs[start];
+        let high = self.runs[end - 1];
         let below = (low.first < range.start).then(|| Run {
             last: range.start.prev(),
             ..low

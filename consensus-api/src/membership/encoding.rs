@@ -67,8 +67,9 @@ impl Membership {
                 "its version is unknown; use a newer program",
             ));
         }
-        let (voters, outgoing, learners) =
-            (decode_set(from)?, decode_set(from)?, decode_set(from)?);
+        let voters = decode_set(from)?;
+        let outgoing = decode_set(from)?;
+        let learners = decode_set(from)?;
         let mut membership = Self::new(voters, outgoing, learners)?;
         for _ in 0..decode_count(from, 3 * Self::MEMBERS_MAX)? {
             let node = NodeId(from.try_get_u64_le().map_err(truncated)?);

@@ -84,7 +84,8 @@ impl Membership {
         outgoing: impl IntoIterator<Item = NodeId>,
         learners: impl IntoIterator<Item = NodeId>,
     ) -> Result<Self, MembershipError> {
-        let (voters, outgoing) = (sorted(voters)?, sorted(outgoing)?);
+        let voters = sorted(voters)?;
+        let outgoing = sorted(outgoing)?;
         let learners = sorted(learners.into_iter().filter(|node| !voters.contains(node)))?;
         let sets = Members {
             voters: SmallVec::from_slice(&voters),

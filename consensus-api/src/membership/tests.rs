@@ -50,7 +50,9 @@ fn encoding_round_trips_and_truncation_fails() {
 
 #[test]
 fn member_info_is_copied_only_for_remaining_members() {
-    let (one, two, three) = (NodeId(1), NodeId(2), NodeId(3));
+    let one = NodeId(1);
+    let two = NodeId(2);
+    let three = NodeId(3);
     let old = Membership::of_voters([one, two]).unwrap();
     let old = old
         .with_address(one, "a")

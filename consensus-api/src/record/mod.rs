@@ -130,7 +130,8 @@ pub fn decode(bytes: &mut Bytes) -> Result<Entry, RecordError> {
 pub fn decode_behind(header: &[u8; HEADER_BYTES], bytes: &mut Bytes) -> Result<Entry, RecordError> {
     let (mut entry, body_len) = decode_header(header)?;
     if bytes.len() < body_len {
-        let (have, need) = (HEADER_BYTES + bytes.len(), HEADER_BYTES + body_len);
+        let have = HEADER_BYTES + bytes.len();
+        let need = HEADER_BYTES + body_len;
         return Err(RecordError::Short { have, need });
     }
     let found = crc32c::crc32c_append(

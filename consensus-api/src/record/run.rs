@@ -53,7 +53,9 @@ pub fn encode<'a>(
     out: &mut impl BufMut,
 ) -> u16 {
     super::encode(first, out);
-    let (mut previous, mut delta_count, mut bytes) = (first, 0, first.record_len());
+    let mut previous = first;
+    let mut delta_count = 0;
+    let mut bytes = first.record_len();
     while let Some(next) = following.peek() {
         bytes += DELTA_HEADER_BYTES + next.body.len();
         let Some(head) =

@@ -15,7 +15,8 @@ proptest! {
     #[test]
     fn write_returns_sequence_number_of_its_batch(steps in prop::collection::vec(any::<bool>(), 0..60)) {
         let mut effects = Effects::<()>::new();
-        let (mut promised, mut last_taken) = (Vec::new(), WriteSeq(0));
+        let mut promised = Vec::new();
+        let mut last_taken = WriteSeq(0);
         for write in steps {
             if write {
                 promised.push(effects.write(Op::Watermark(Index(promised.len() as u64))));

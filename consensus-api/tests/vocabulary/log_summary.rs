@@ -53,7 +53,8 @@ fn compare(summary: &LogSummary, log: &Model) -> Result<(), TestCaseError> {
 proptest! {
     #[test]
     fn summary_matches_model_after_each_op(ops in many_ops(60)) {
-        let (mut summary, mut log) = (LogSummary::default(), Model::default());
+        let mut summary = LogSummary::default();
+        let mut log = Model::default();
         for op in &ops {
             summary.replay(op);
             log.write(op);

@@ -78,7 +78,8 @@ proptest! {
     fn joint_quorum_intersects_old_and_new_quorums(old in ids(1..7), new in ids(1..7), agree in ids(0..10)) {
         let agree: Ids = agree.into_iter().collect();
         let joint = self::new(new.clone(), old.clone(), Vec::new());
-        let (before, after) = (self::new(old, Vec::new(), Vec::new()), self::new(new, Vec::new(), Vec::new()));
+        let before = self::new(old, Vec::new(), Vec::new());
+        let after = self::new(new, Vec::new(), Vec::new());
         for simple in [before, after] {
             let both = simple.quorum_holds(|node| agree.contains(&node)) && joint.quorum_holds(|node| !agree.contains(&node));
             prop_assert!(!both, "{simple:?} and {joint:?} have disjoint quorums");

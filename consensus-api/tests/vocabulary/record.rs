@@ -208,7 +208,8 @@ fn decode_header_with_excessive_length_fails() {
 fn decode_with_maximum_length_reports_short() {
     let mut bytes = encoded(&golden_entry());
     bytes[..4].copy_from_slice(&(BODY_BYTES_MAX as u32).to_le_bytes());
-    let (have, need) = (bytes.len(), HEADER_BYTES + BODY_BYTES_MAX);
+    let have = bytes.len();
+    let need = HEADER_BYTES + BODY_BYTES_MAX;
     assert_eq!(
         record::decode(&mut bytes.freeze()),
         Err(RecordError::Short { have, need })

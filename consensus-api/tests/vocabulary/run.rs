@@ -21,7 +21,8 @@ fn entry(index: u64, bytes: usize) -> Entry {
 }
 
 fn encoded(entries: &[Entry], bytes_max: usize) -> (Vec<u8>, u16) {
-    let (mut out, mut following) = (Vec::new(), entries[1..].iter().peekable());
+    let mut out = Vec::new();
+    let mut following = entries[1..].iter().peekable();
     let delta_count = run::encode(&entries[0], &mut following, bytes_max, &mut out);
     assert_eq!(
         following.count(),
@@ -124,10 +125,8 @@ fn check_verifies_runs_even_of_unknown_kind() {
 fn decode_malformed_run_reports_reason() {
     let (bytes, _) = encoded(&[entry(1, 20), entry(2, 20), entry(3, 20)], usize::MAX);
     let refused = |bytes: &[u8], delta_count| decoded(bytes, delta_count).unwrap_err().to_string();
-    let (shorter, longer) = (
-        "entries that follow each other are cut short",
-        "entries that follow each other have bytes left over behind them",
-    );
+    let shorter = "entries that follow each other are cut short";
+    let longer = "entries that follow each other have bytes left over behind them";
     assert_eq!(refused(&bytes[..bytes.len() - 1], 2), shorter);
     assert_eq!(refused(&bytes[..100], 2), shorter);
     assert_eq!(refused(&bytes, 1), longer);

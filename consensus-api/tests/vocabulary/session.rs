@@ -35,7 +35,8 @@ proptest! {
         for (op, command) in &commands {
             Commands::push_in_session(&mut body, op, command).unwrap();
         }
-        let (kind, count) = (EntryKind::Sessions, commands.len() as u32);
+        let kind = EntryKind::Sessions;
+        let count = commands.len() as u32;
         let entry = Entry::new(kind, count, ProposalId::default(), LogTime::ZERO, body.freeze());
         let found = entry.commands().map(|command| {
             let mut command = command.unwrap();

@@ -38,10 +38,8 @@ fn timing_check_names_invalid_field() {
         }),
         Some("election_timeout_max")
     );
-    let (just, short) = (
-        Duration::from_millis(200),
-        Duration::from_nanos(199_999_999),
-    );
+    let just = Duration::from_millis(200);
+    let short = Duration::from_nanos(199_999_999);
     assert_eq!(
         invalid_field(Timing {
             election_timeout_min: just,
@@ -60,7 +58,8 @@ fn timing_check_names_invalid_field() {
 
 #[test]
 fn restarted_member_with_leases_delays_voting() {
-    let (timing, now) = (Timing::default(), Time(7_000_000_000));
+    let timing = Timing::default();
+    let now = Time(7_000_000_000);
     let lease_end = now + timing.election_timeout_min;
     for (has_leases, is_only_voter, votes_from) in [
         (false, false, now),

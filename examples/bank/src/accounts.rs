@@ -77,7 +77,8 @@ pub(crate) async fn audit(
     let mut scan = table
         .scan(KeyRange::new(key(0), format!("{PREFIX}~")))
         .await?;
-    let (mut accounts, mut total) = (0, 0);
+    let mut accounts = 0;
+    let mut total = 0;
     while let Some(page) = scan.next_page().await? {
         for entry in page {
             let number = String::from_utf8_lossy(&entry.key().as_ref()[PREFIX.len()..]).parse();

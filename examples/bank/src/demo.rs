@@ -33,7 +33,8 @@ async fn work(table: Table, mut random: Prng, reports: Sender<Report>) {
         .await
         .is_err()
     {}
-    let (auditor, sums) = (table.clone(), reports.clone());
+    let auditor = table.clone();
+    let sums = reports.clone();
     tokio::spawn(async move {
         loop {
             let _ = accounts::audit(&auditor, |_, _| ())
@@ -82,7 +83,9 @@ fn start(
 
 /// Checks the sum of every audit, until 20 further transfers and 4 further audits have been reported.
 fn watch(when: &str, reports: &Receiver<Report>) -> Result<(), Failure> {
-    let (mut transfers, mut audits, deadline) = (0, 0, Instant::now() + Duration::from_secs(300));
+    let mut transfers = 0;
+    let mut audits = 0;
+    let deadline = Instant::now() + Duration::from_secs(300);
     while transfers < 20 || audits < 4 {
         match reports.recv_timeout(deadline.saturating_duration_since(Instant::now()))? {
             Report::Transfer => transfers += 1,
@@ -95,8 +98,9 @@ fn watch(when: &str, reports: &Receiver<Report>) -> Result<(), Failure> {
 }
 
 pub(crate) fn run() -> Result<(), Failure> {
-    let (directory, network, (sender, reports)) =
-        (tempfile::tempdir()?, LocalNetwork::new(), channel());
+    let directory = tempfile::tempdir()?;
+    let network = LocalNetwork::new();
+    let (sender, reports) = channel();
     let start = |id| start(id, directory.path(), &network, sender.clone());
     let mut members = MEMBERS
         .into_iter()

@@ -151,10 +151,8 @@ pub(crate) async fn run(options: Options) -> Result<(), Failure> {
 }
 
 async fn run_on<E: Engine>(options: Options) -> Result<(), Failure> {
-    let (mut terminate, access) = (
-        signal(SignalKind::terminate())?,
-        options.secrets.client_access()?,
-    );
+    let mut terminate = signal(SignalKind::terminate())?;
+    let access = options.secrets.client_access()?;
     let mut transport = Tcp::listen(options.listen)
         .await?
         .with_peers(options.id, &options.peers);

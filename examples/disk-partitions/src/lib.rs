@@ -136,7 +136,9 @@ impl DiskPartition for Texts {
         bytes_max: usize,
     ) -> Result<Option<Page<Command>>, DiskError> {
         let texts = self.0.begin_read()?.open_table(TEXTS)?;
-        let (mut page, mut bytes, mut next) = (Vec::new(), 0, None);
+        let mut page = Vec::new();
+        let mut bytes = 0;
+        let mut next = None;
         for row in texts.range(range.as_bounds())? {
             let (key, text) = row?;
             if bytes >= bytes_max {
@@ -165,10 +167,8 @@ impl DiskStateMachine for Texts {
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         let mut transaction = self.0.begin_write()?;
         transaction.set_durability(Durability::None)?;
-        let (mut texts, mut records) = (
-            transaction.open_table(TEXTS)?,
-            transaction.open_table(RECORDS)?,
-        );
+        let mut texts = transaction.open_table(TEXTS)?;
+        let mut records = transaction.open_table(RECORDS)?;
         for (key, value) in batch.apply(|_, command| command.apply(&mut texts))? {
             records.insert(key, &*value)?;
         }

@@ -88,10 +88,8 @@ impl DiskStateMachine for Texts {
     fn apply(&self, batch: ApplyBatch<'_, Self>) -> Result<(), DiskError> {
         let mut transaction = self.0.begin_write()?;
         transaction.set_durability(Durability::None)?;
-        let (mut texts, mut records) = (
-            transaction.open_table(TEXTS)?,
-            transaction.open_table(RECORDS)?,
-        );
+        let mut texts = transaction.open_table(TEXTS)?;
+        let mut records = transaction.open_table(RECORDS)?;
         for (key, value) in
             batch.apply(|_, (name, text)| Ok(texts.insert(&*name, &*text).map(drop)?))?
         {

@@ -108,10 +108,8 @@ fn members_after_kill_recover_from_database_log_and_snapshot() {
 #[test]
 fn survivor_after_kill_is_recovered_by_quorate() {
     let directory = tempfile::tempdir().unwrap();
-    let (new, peers) = (
-        directory.path().join("new"),
-        free_ports::<1>().map(|port| format!("127.0.0.1:{port}")),
-    );
+    let new = directory.path().join("new");
+    let peers = free_ports::<1>().map(|port| format!("127.0.0.1:{port}"));
     let mut member = Member::start("texts", 1, directory.path(), &peers);
     (0..MISSED)
         .for_each(|number| member.send_until(&format!("{number} {}", large_text(number)), "set"));

@@ -186,7 +186,8 @@ async fn run() -> Result<(), Box<dyn std::error::Error>> {
         .route("/settings/{name}", get(read).put(write))
         .route("/health", get(health));
     let listener = tokio::net::TcpListener::bind(http).await?;
-    let (mut status, mut terminate) = (node.watch(), signal(SignalKind::terminate())?);
+    let mut status = node.watch();
+    let mut terminate = signal(SignalKind::terminate())?;
     let stop = async move {
         tokio::select! {
             _ = terminate.recv() => {}

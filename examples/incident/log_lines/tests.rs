@@ -127,10 +127,12 @@ fn damaged(line: &str, random: &mut Random) -> Vec<u8> {
 
 #[test]
 fn corrupted_logs_every_line_is_drawn_or_skipped() {
-    let (mut drawn_though_damaged, mut all_skipped) = (0, 0);
+    let mut drawn_though_damaged = 0;
+    let mut all_skipped = 0;
     for seed in 0..500 {
-        let (mut random, mut logs, mut intact) =
-            (Random::new(seed), [Vec::new(), Vec::new()], Vec::new());
+        let mut random = Random::new(seed);
+        let mut logs = [Vec::new(), Vec::new()];
+        let mut intact = Vec::new();
         let count = random.below(20);
         for _ in 0..count {
             let line = *random.pick(&[LEADER, LOST, FLAT, STARTS]).unwrap();

@@ -150,7 +150,8 @@ async fn serve(
         .route(MEMBERS_PATH, upgrade::route(members.clone()))
         .route(CLIENTS_PATH, upgrade::route(clients.clone()))
         .with_state(node.clone());
-    let (mut status, mut terminate) = (node.watch(), signal(SignalKind::terminate())?);
+    let mut status = node.watch();
+    let mut terminate = signal(SignalKind::terminate())?;
     let stop = async move {
         tokio::select! {
             _ = terminate.recv() => {}

@@ -181,10 +181,8 @@ impl Sqlite {
     }
 
     pub(crate) fn oldest_events(&self, count_max: usize) -> Result<Vec<(u64, String)>, DiskError> {
-        let (sql, limit) = (
-            "SELECT sequence, body FROM quorate_outbox ORDER BY sequence LIMIT ?",
-            i64::try_from(count_max)?,
-        );
+        let sql = "SELECT sequence, body FROM quorate_outbox ORDER BY sequence LIMIT ?";
+        let limit = i64::try_from(count_max)?;
         let event = |row: &Row<'_>| Ok((row.get::<_, i64>(0)?.cast_unsigned(), text(row, 1)?));
         self.read(|reader| {
             reader

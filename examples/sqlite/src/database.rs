@@ -178,7 +178,8 @@ pub(crate) fn add_rows(view: &Connection, digest: &mut RowDigest) -> rusqlite::R
     {
         let (name, sql) = table?;
         let mut statement = view.prepare(&sql)?;
-        let (columns, mut rows) = (statement.column_count(), statement.query([])?);
+        let columns = statement.column_count();
+        let mut rows = statement.query([])?;
         while let Some(row) = rows.next()? {
             let mut fields = vec![name.clone().into_bytes()];
             for column in 0..columns {

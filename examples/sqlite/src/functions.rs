@@ -54,7 +54,8 @@ pub(crate) fn replace(connection: &Connection, now: &Arc<AtomicU64>) -> Result<V
     // This connection keeps the built-in functions.
     let original = Arc::new(Mutex::new(Connection::open_in_memory()?));
     for (name, arguments, function, times) in DATE_FUNCTIONS {
-        let (original, now) = (original.clone(), now.clone());
+        let original = original.clone();
+        let now = now.clone();
         connection.create_scalar_function(
             name,
             arguments,

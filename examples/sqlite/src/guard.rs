@@ -127,7 +127,8 @@ impl Guarded {
         // The query planner's stability guarantee: a plan does not depend on the parameters of earlier runs.
         connection.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)?;
         connection.set_prepared_statement_cache_capacity(128);
-        let (of_authorizer, of_progress) = (state.clone(), state.clone());
+        let of_authorizer = state.clone();
+        let of_progress = state.clone();
         connection.authorizer(Some(move |context: AuthContext<'_>| {
             of_authorizer.authorize(&context)
         }))?;
@@ -165,7 +166,8 @@ impl Guarded {
                 "more than {STATEMENTS_MAX} statements; send fewer at once"
             )));
         }
-        let (mut results, mut bytes) = (Vec::new(), 0);
+        let mut results = Vec::new();
+        let mut bytes = 0;
         for statement in statements {
             let length_max = self.set_limit(Limit::SQLITE_LIMIT_LENGTH, VALUE_BYTES_MAX)?;
             self.state.has_largest_rowid.store(false, Relaxed);
@@ -230,7 +232,8 @@ impl Guarded {
         }
         // SQLite would add the steps of the cached statement's earlier runs.
         prepared.reset_status(StatementStatus::VmStep);
-        let (mut rows, changed_before) = (Vec::new(), self.total_changes());
+        let mut rows = Vec::new();
+        let changed_before = self.total_changes();
         let parameters = params_from_iter(&statement.parameters);
         let mut cursor = prepared.query(parameters).map_err(classify)?;
         while let Some(row) = cursor.next().map_err(classify)? {

@@ -85,11 +85,10 @@ async fn page(
 ) -> Result<Json<Value>, (StatusCode, String)> {
     let changes = from.parse().map(|cursor| node.resume_changes(cursor));
     let changes = changes.or_else(|_| from.parse().map(|position| node.changes(position)));
-    let (mut changes, mut deadline) = (
-        changes.map_err(with_status(StatusCode::BAD_REQUEST))?,
-        Instant::now() + TIMEOUT,
-    );
-    let (mut page, mut bytes) = (Vec::new(), 0);
+    let mut changes = changes.map_err(with_status(StatusCode::BAD_REQUEST))?;
+    let mut deadline = Instant::now() + TIMEOUT;
+    let mut page = Vec::new();
+    let mut bytes = 0;
     while bytes < PAGE_BYTES_MAX
         && let Ok(change) = timeout_at(deadline, changes.next()).await
     {
@@ -117,10 +116,8 @@ async fn page(
         .read_at(level, |database| without_rejected(database, page))
         .await;
     let committed = committed.map_err(with_status(StatusCode::SERVICE_UNAVAILABLE))??;
-    let (next, cursor) = (
-        changes.position().to_string(),
-        changes.cursor().map(|cursor| cursor.to_string()),
-    );
+    let next = changes.position().to_string();
+    let cursor = changes.cursor().map(|cursor| cursor.to_string());
     Ok(Json(
         json!({ "changes": committed, "next": next, "cursor": cursor }),
     ))

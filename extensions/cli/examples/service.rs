@@ -47,10 +47,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let [cluster, id, mode @ ..] = &words[..] else {
         return Err("usage: service CLUSTER ID [join | restore OLD]".into());
     };
-    let (id, first_port): (u64, u64) = (
-        id.parse()?,
-        var("PORT").map_or(Ok(7000), |port| port.parse())?,
-    );
+    let id: u64 = id.parse()?;
+    let first_port: u64 = var("PORT").map_or(Ok(7000), |port| port.parse())?;
     let [peers, clients, pages] =
         [0, 10, 20].map(|offset| move |id| format!("127.0.0.1:{}", first_port + offset + id));
     let access = ClientAccess::default()

@@ -90,10 +90,8 @@ pub(crate) async fn store<T>(
         )
         .await;
     }
-    let (destination, name) = (
-        target::resolve(file, overwrite)?,
-        file.display().to_string(),
-    );
+    let destination = target::resolve(file, overwrite)?;
+    let name = file.display().to_string();
     let write_error = |error| write_error(&name, &error);
     // Install the signal handlers before creating the file, which an interruption would otherwise leave behind.
     let interrupted = interruption()
@@ -154,10 +152,8 @@ pub(crate) fn write_error(name: &str, error: &io::Error) -> String {
 
 /// Returns a future that resolves on SIGINT, SIGTERM or SIGHUP. From this call on, those signals no longer kill the process.
 pub(crate) fn interruption() -> io::Result<impl Future<Output = ()>> {
-    let (mut interrupt, mut terminate) = (
-        signal(SignalKind::interrupt())?,
-        signal(SignalKind::terminate())?,
-    );
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
     Ok(async move {
         tokio::select! {
@@ -247,10 +243,8 @@ pub(crate) async fn restore(
                     may_have_happened: failure.may_have_happened,
                 });
             }
-            let (restored, retry_command) = (
-                join_endpoints(restored),
-                restore_command(file, &join_endpoints(remaining)),
-            );
+            let restored = join_endpoints(restored);
+            let retry_command = restore_command(file, &join_endpoints(remaining));
             return Err(Failure::after_change(format!(
                 "{problem}\nThese nodes have restored the backup, and keep it: {restored}. Once the node at {endpoint} waits for a backup again: {retry_command}"
             )));
@@ -276,10 +270,8 @@ async fn send(from: &mut WithProgress<File>, node: &AdminClient) -> Result<(), F
 
 /// Checks that every node waits for a backup, so that no node restores while another cannot. Retries while new nodes open their ports.
 async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Result<(), String> {
-    let (bar, deadline) = (
-        spinner("the nodes open their ports"),
-        Instant::now() + STARTUP_TIMEOUT,
-    );
+    let bar = spinner("the nodes open their ports");
+    let deadline = Instant::now() + STARTUP_TIMEOUT;
     let responses = nodes.iter().map(async |(_, node)| {
         loop {
             match node.awaits_backup().await {
@@ -292,7 +284,9 @@ async fn check_that_all_wait(nodes: &[(&str, AdminClient)], file: &Path) -> Resu
     });
     let responses = join_all(responses).await;
     bar.finish_and_clear();
-    let (mut waiting, mut running, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+    let mut waiting = Vec::new();
+    let mut running = Vec::new();
+    let mut problems = Vec::new();
     for ((endpoint, _), response) in nodes.iter().zip(responses) {
         match response {
             Ok(true) => waiting.push(*endpoint),
@@ -455,7 +449,8 @@ impl<T: AsyncRead + Unpin> AsyncRead for WithProgress<T> {
         cx: &mut Context<'_>,
         bytes: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, before) = (self.get_mut(), bytes.filled().len());
+        let this = self.get_mut();
+        let before = bytes.filled().len();
         let read = Pin::new(&mut this.inner).poll_read(cx, bytes);
         this.bar.inc((bytes.filled().len() - before) as u64);
         read

@@ -175,7 +175,8 @@ pub(crate) async fn run(
 
 /// Returns the endpoint to measure, and a description of its node.
 async fn choose_node(admin: &AdminClient) -> Result<(String, String), String> {
-    let (mut nodes, mut errors) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut errors = Vec::new();
     for (endpoint, status) in admin.statuses().await {
         match status {
             Ok(status) => nodes.push((endpoint, status)),
@@ -209,7 +210,8 @@ impl Bench<'_> {
         let small = probe(Kind::Writes, connection, &Bytes::new()).await;
         small.map_err(|error| probe_failure(Kind::Writes, error))?;
         probe(Kind::Writes, connection, &self.padding).await.map_err(|error| {
-            let (failure, size) = (probe_failure(Kind::Writes, error), self.settings.size);
+            let failure = probe_failure(Kind::Writes, error);
+            let size = self.settings.size;
             format!("{failure}\nan empty write succeeds, so {size} bytes may exceed the node's `command_bytes_max`; lower --size")
         })
     }

@@ -172,7 +172,8 @@ async fn not_promoted(admin: &AdminClient, id: NodeId, error: &Error, options: &
         .filter(|it| it.node == Some(id))
         .map(|it| format!("{it}\n"))
         .collect();
-    let (causes, program) = (causes.concat(), options.program());
+    let causes = causes.concat();
+    let program = options.program();
     format!(
         "node {id} is a learner, and {vote} no vote: {cause}\n{causes}Once that is fixed, run `{program} promote {id}`. To undo the \
          addition, run `{program} remove {id}`."
@@ -237,13 +238,11 @@ fn removal_warning(
     if !members.is_voter(id) || remaining.is_empty() {
         return None; // the cluster refuses to remove its last voter
     }
-    let (count, reachable) = (
-        remaining.len(),
-        remaining
-            .iter()
-            .filter(|voter| !unfit_nodes.contains(voter))
-            .count(),
-    );
+    let count = remaining.len();
+    let reachable = remaining
+        .iter()
+        .filter(|voter| !unfit_nodes.contains(voter))
+        .count();
     if forced {
         return Some(format!(
             "Until a majority of the {count} remaining voters responds, the cluster will serve nothing."

@@ -174,7 +174,8 @@ pub(crate) async fn run(
         None => served_groups(&addresses, connect).await,
     };
     let names_groups = options.group.is_some() || groups.len() > 1;
-    let (mut has_diverged, mut is_complete) = (false, true);
+    let mut has_diverged = false;
+    let mut is_complete = true;
     for (group, addresses) in groups {
         let comparison = Comparison::run(group, &addresses, connect)
             .await
@@ -219,7 +220,8 @@ async fn served_groups(
     connect: impl Fn(&[&str]) -> AdminClient,
 ) -> (BTreeMap<GroupId, BTreeMap<NodeId, String>>, Option<String>) {
     let admin = connect(&addresses.values().map(String::as_str).collect::<Vec<_>>());
-    let (mut groups, mut unlisted) = (BTreeMap::from([(GroupId::ZERO, addresses.clone())]), None);
+    let mut groups = BTreeMap::from([(GroupId::ZERO, addresses.clone())]);
+    let mut unlisted = None;
     for ((node, address), (_, list)) in addresses.iter().zip(admin.groups().await) {
         let list = list.unwrap_or_else(|error| {
             unlisted = Some(format!("node {node} has not listed its groups: {error}"));

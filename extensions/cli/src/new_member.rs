@@ -97,7 +97,8 @@ pub(crate) fn done_text(
     last: u64,
     state: Option<&Path>,
 ) -> String {
-    let (name, directory) = (&member.cluster.name, member.directory.display());
+    let name = &member.cluster.name;
+    let directory = member.directory.display();
     let state = state
         .map(|state| format!(", the state directory {}", state.display()))
         .unwrap_or_default();

@@ -51,7 +51,8 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
     if !options.cluster.is_empty() {
         check_survivor_cluster(&survivor, &options.cluster)?;
     }
-    let (mut json, description) = (describe(&survivor), printable_lines(&survivor.to_string()));
+    let mut json = describe(&survivor);
+    let description = printable_lines(&survivor.to_string());
     let (Some(into), Some(accepted)) = (&settings.new.into, &settings.accept_loss_of) else {
         let remedy = if is_of_etcd(&survivor) {
             ETCD_REMEDY.to_owned()
@@ -71,7 +72,8 @@ pub(crate) async fn run(settings: &Settings, options: &Options) -> Result<(), Fa
         return Err(Explanation::new(cause).with_remedy(ETCD_REMEDY).into());
     }
     let (log, state) = settings.layout(&survivor, into)?;
-    let (engine, last) = (survivor.engine(), survivor.log().last().0);
+    let engine = survivor.engine();
+    let last = survivor.log().last().0;
     let member = settings
         .new
         .member(&log, survivor.node(), engine, survivor.log().membership())?;

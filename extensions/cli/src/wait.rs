@@ -38,7 +38,9 @@ pub(crate) async fn run(
     settings: &Settings,
     options: &Options,
 ) -> Result<(), Explanation> {
-    let (start, mut shown, mut report) = (Instant::now(), None, None);
+    let start = Instant::now();
+    let mut shown = None;
+    let mut report = None;
     let partitions = PartitionsAdmin::remote(
         &options.cluster,
         endpoints.iter().copied(),

@@ -8,7 +8,8 @@ use quorate_coordination::{Condition, Coordination, Put, Store, Transaction};
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let [a, b, _c] = quorate::local::cluster(Store::default)?; // three nodes in this process
-    let (a, b) = (Coordination::new(a)?, Coordination::new(b)?);
+    let a = Coordination::new(a)?;
+    let b = Coordination::new(b)?;
     a.put("settings/limit", "100").await?;
 
     // An instance receives the current value, then each new value.

@@ -25,11 +25,9 @@ async fn work(name: &str) {
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let [a, b, c] = quorate::local::cluster(Store::default)?; // three nodes in this process
-    let (a, b, c) = (
-        Coordination::new(a)?,
-        Coordination::new(b)?,
-        Coordination::new(c)?,
-    );
+    let a = Coordination::new(a)?;
+    let b = Coordination::new(b)?;
+    let c = Coordination::new(c)?;
     let mut leaders = c.observe_leader("scheduler");
     assert!(leaders.next().await?.is_none());
 

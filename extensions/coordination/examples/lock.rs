@@ -33,11 +33,9 @@ impl Report {
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let [a, b, _c] = quorate::local::cluster(Store::default)?; // three nodes in this process
-    let (a, b, report) = (
-        Coordination::new(a)?,
-        Coordination::new(b)?,
-        Report::default(),
-    );
+    let a = Coordination::new(a)?;
+    let b = Coordination::new(b)?;
+    let report = Report::default();
 
     let lock = a.lock("report").await?;
     let stale_token = lock.fencing_token();

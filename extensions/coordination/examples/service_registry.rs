@@ -9,7 +9,8 @@ use quorate_coordination::{Coordination, KeyRange, RangeQuery, Store};
 #[cfg_attr(test, test)]
 async fn main() -> Result<(), Box<dyn Error>> {
     let [a, b, _c] = quorate::local::cluster(Store::default)?; // three nodes in this process
-    let (a, b) = (Coordination::new(a)?, Coordination::new(b)?);
+    let a = Coordination::new(a)?;
+    let b = Coordination::new(b)?;
 
     // An instance registers. If the instance dies, its key expires with the lease after 10 s.
     let registration = a.lease(Duration::from_secs(10)).await?;

@@ -152,7 +152,9 @@ impl Contents {
         } else {
             usize::MAX
         };
-        let (mut scanned, mut count, mut pairs) = (0, 0, Vec::new());
+        let mut scanned = 0;
+        let mut count = 0;
+        let mut pairs = Vec::new();
         let visited = self.visit_while(
             &query.range,
             query.revision.unwrap_or(self.revision),
@@ -206,7 +208,8 @@ impl Contents {
         let limit = query.limit.map_or(usize::MAX, |limit| {
             usize::try_from(limit).unwrap_or(usize::MAX)
         });
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         let more = self.visit_while(
             &query.range,
             query.revision.unwrap_or(self.revision),
@@ -361,7 +364,8 @@ impl Contents {
     ) -> Event {
         let mod_revision = self.revision.next();
         let Some(current) = self.keys.get_mut(key) else {
-            let ((value, lease), key) = (content(None), key.clone());
+            let (value, lease) = content(None);
+            let key = key.clone();
             let now = KeyValue {
                 key,
                 value,
@@ -379,7 +383,8 @@ impl Contents {
             };
         };
         // All versions share the key's buffer, so a search among them hits the CPU cache.
-        let ((value, lease), key) = (content(Some(current)), current.key.clone());
+        let (value, lease) = content(Some(current));
+        let key = current.key.clone();
         let now = Arc::new(KeyValue {
             key,
             value,

@@ -68,10 +68,8 @@ impl Coordination {
     pub fn new<D>(node: Node<Store, D>) -> Result<Self, Error> {
         let runtime = Handle::try_current().map_err(|_| Error::NoRuntime)?;
         let node = node.of_any_engine();
-        let (clocks, history) = (
-            keep_time(node.clone()),
-            compact_periodically(node.clone(), HISTORY_RETENTION),
-        );
+        let clocks = keep_time(node.clone());
+        let history = compact_periodically(node.clone(), HISTORY_RETENTION);
         let background_task = join(clocks, history).map(drop);
         let background_task =
             runtime.spawn(node.supervise("the timer of leases and compaction", background_task));

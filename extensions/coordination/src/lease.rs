@@ -51,11 +51,10 @@ struct LeaseInner {
 
 impl Lease {
     pub(crate) async fn grant(coordination: Coordination, ttl: Duration) -> Result<Self, Error> {
-        let (clock, ttl_seconds) = (
-            SystemClock::new(),
-            ttl.as_secs()
-                .saturating_add(u64::from(ttl.subsec_nanos() > 0)),
-        );
+        let clock = SystemClock::new();
+        let ttl_seconds = ttl
+            .as_secs()
+            .saturating_add(u64::from(ttl.subsec_nanos() > 0));
         // Until `MEASURE` is applied, the store would expire this lease by wall clocks.
         while !coordination
             .node()
@@ -176,7 +175,8 @@ impl Lease {
 
     /// Returns a closure that checks whether the lease is lost, without keeping the lease alive.
     pub(crate) fn is_lost_check(&self) -> impl Fn() -> bool + Send + use<> {
-        let (clock, valid_until) = (self.inner.clock, self.inner.valid_until.subscribe());
+        let clock = self.inner.clock;
+        let valid_until = self.inner.valid_until.subscribe();
         move || clock.now() >= *valid_until.borrow()
     }
 
@@ -194,7 +194,8 @@ impl Drop for LeaseInner {
     fn drop(&mut self) {
         self.renewal_task.abort();
         if self.valid_until.send_replace(Time::ZERO) > Time::ZERO {
-            let (coordination, id) = (self.coordination.clone(), self.id);
+            let coordination = self.coordination.clone();
+            let id = self.id;
             // If the revocation fails, the lease expires after its TTL.
             self.coordination
                 .spawn(async move { drop(revoke(&coordination, id).await) });
@@ -243,7 +244,8 @@ async fn renew(
     loop {
         select! {
             _ = renewal_timer.tick() => {
-                let (sent_at, renewal) = (clock.now(), coordination.execute(Command::Renew(vec![id])));
+                let sent_at = clock.now();
+                let renewal = coordination.execute(Command::Renew(vec![id]));
                 renewals.push(async move { (sent_at, renewal.await) });
             }
             Some((sent_at, response)) = renewals.next() => {

@@ -36,7 +36,8 @@ const LOCAL_READ: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 /// no leases. The task keeps the node alive: call [`Node::shutdown`], or abort the task. Propose [`Command::MEASURE`] before the first
 /// grant, or the first lease initially counts log time.
 pub async fn keep_time<D: 'static>(node: Node<Store, D>) {
-    let (mut ticker, start) = (Ticker::default(), Instant::now());
+    let mut ticker = Ticker::default();
+    let start = Instant::now();
     while node.status().stopped.is_none() {
         let clock = node
             .read_at(LOCAL_READ, Store::lease_clock)
@@ -101,7 +102,9 @@ impl Ticker {
             self.seen = None;
         }
         // If the lease clock has advanced, another member is ticking, so restart the wait.
-        let (seen, proposed, clock) = (self.seen.take(), self.proposed.take(), clock?);
+        let seen = self.seen.take();
+        let proposed = self.proposed.take();
+        let clock = clock?;
         let LeaseClock { now_ms, tick } = clock;
         let start = now
             .saturating_sub(proposed.map_or(Duration::ZERO, |it| it.counted_latency(clock, now)));
@@ -151,7 +154,8 @@ mod tests {
 
     #[test]
     fn ticker_on_follower_ticks_only_if_lease_clock_stalls() {
-        let (mut ticker, at) = (Ticker::default(), Duration::from_millis);
+        let mut ticker = Ticker::default();
+        let at = Duration::from_millis;
         let clock = |now_ms| {
             Some(LeaseClock {
                 now_ms,
@@ -191,7 +195,8 @@ mod tests {
     #[test]
     fn ticker_counts_latency_of_its_command_up_to_one_step() {
         for (latency_ms, waited_ms) in [(300, 600), (5_000, 500)] {
-            let (mut ticker, at) = (Ticker::default(), Duration::from_millis);
+            let mut ticker = Ticker::default();
+            let at = Duration::from_millis;
             let clock = |now_ms| {
                 Some(LeaseClock {
                     now_ms,

@@ -126,7 +126,8 @@ impl Transaction {
             failure,
         } = self;
         let count = |operations: &Vec<_>| u32::try_from(operations.len()).unwrap_or(u32::MAX);
-        let (successes, failures) = (count(&success), count(&failure));
+        let successes = count(&success);
+        let failures = count(&failure);
         operations.push(Operation::Transaction {
             conditions,
             success: successes,

@@ -55,10 +55,8 @@ pub(crate) async fn advertised_address(
         .map(Address::to_dial)
         .transpose()?
         .map(|address| address.to_string());
-    let (deadline, mut warn_at) = (
-        Instant::now() + RESOLVE_TIMEOUT,
-        Instant::now() + WARN_INTERVAL,
-    );
+    let deadline = Instant::now() + RESOLVE_TIMEOUT;
+    let mut warn_at = Instant::now() + WARN_INTERVAL;
     loop {
         let endpoint = match &advertised {
             Some(address) => match resolve(address, local).await.first().copied() {
@@ -123,7 +121,8 @@ fn has_other_ip_version(found: &[SocketAddr], local: SocketAddr) -> bool {
 
 /// Returns the local IP address of the route to a seed. Sends no packet.
 async fn ip_towards(seeds: &[String], local: SocketAddr) -> Option<IpAddr> {
-    let (mut found, mut are_all_known) = (Vec::new(), true);
+    let mut found = Vec::new();
+    let mut are_all_known = true;
     for seed in seeds {
         let addresses = resolve(seed, local).await;
         are_all_known &= !addresses.is_empty();

@@ -89,7 +89,8 @@ impl Agent {
             cluster: None,
             has_left: false,
         };
-        let (vote, initial) = (state.vote.clone(), state.initial.clone());
+        let vote = state.vote.clone();
+        let initial = state.initial.clone();
         let mut agent = Self {
             follows_moves: policy.follows_moves,
             bootstrap: Bootstrap::new(
@@ -243,7 +244,8 @@ impl Agent {
                 .any(|known| known.id == id && known.is_alive())
         };
         for at in self.seeds.unidentified(is_alive) {
-            let (peer, record) = (self.gossip.peer().clone(), self.gossip.me().clone());
+            let peer = self.gossip.peer().clone();
+            let record = self.gossip.me().clone();
             self.outbox.push((at, Datagram::Hello { at, peer, record }));
         }
     }
@@ -277,7 +279,8 @@ impl Agent {
                     Some("the members have not admitted this machine yet".to_owned());
                 return self.send(now, vec![(to.id, Message::Ask)], None);
             }
-            let (machine, address) = (self.state.machine, self.gossip.me().address.clone());
+            let machine = self.state.machine;
+            let address = self.gossip.me().address.clone();
             let request = JoinRequest {
                 machine,
                 node: self.node(),
@@ -405,7 +408,8 @@ impl Agent {
             Datagram::Gossip(message) => self.gossip.receive(now, from, message),
             Datagram::Hello { at, peer, record } => {
                 self.gossip.add_peer(now, peer, record);
-                let (peer, record) = (self.gossip.peer().clone(), self.gossip.me().clone());
+                let peer = self.gossip.peer().clone();
+                let record = self.gossip.me().clone();
                 self.outbox
                     .push((from, Datagram::Here { at, peer, record }));
             }
@@ -465,7 +469,8 @@ impl Agent {
 
     /// Returns this machine's assignment, once it has a node ID.
     pub(crate) fn assignment(&self) -> Option<Assignment> {
-        let (node, joins) = (self.node()?, self.state.initial_node().is_none());
+        let node = self.node()?;
+        let joins = self.state.initial_node().is_none();
         let initial = self
             .state
             .initial

@@ -409,8 +409,8 @@ impl View {
 
     /// Returns the reason for which no cluster can be bootstrapped yet, if any.
     pub(crate) fn bootstrap_blocker(&self, expected: usize) -> Option<String> {
-        let (found, (covered_count, seeds)) =
-            (self.candidates.len(), self.seeds.covered(|it| self.has(it)));
+        let found = self.candidates.len();
+        let (covered_count, seeds) = self.seeds.covered(|it| self.has(it));
         if found < expected {
             Some(format!(
                 "{found} of {expected} expected machines were found"

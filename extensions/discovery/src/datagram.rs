@@ -129,7 +129,8 @@ mod tests {
 
     #[test]
     fn rotation_keeps_neighbouring_steps_compatible() {
-        let (old, new): (&[u8], &[u8]) = (&[1; 32], &[2; 32]);
+        let old: &[u8] = &[1; 32];
+        let new: &[u8] = &[2; 32];
         let ciphers =
             [(old, &[][..]), (old, &[new]), (new, &[old]), (new, &[])].map(|(current, further)| {
                 let secret = Secret::new([0; 32]).unwrap();

@@ -105,7 +105,9 @@ pub(crate) fn waiting_for(
 
 /// Describes the seeds at which no machine is known. The text is empty if machines respond at all seeds.
 fn silent_seeds(agent: &Agent, names: &[SeedName]) -> String {
-    let (mut silent, mut unresolved, mut unusable) = (Vec::new(), Vec::new(), Vec::new());
+    let mut silent = Vec::new();
+    let mut unresolved = Vec::new();
+    let mut unusable = Vec::new();
     for (seed, addresses) in agent.seeds().silent() {
         let Some(SeedName {
             name,

@@ -137,19 +137,19 @@ impl DiscoveryConfig {
             file,
             &seeds,
         );
-        let (assigned, machines) = (driver.assigned.subscribe(), driver.machines.subscribe());
-        let (conditions, waiting_for) = (
-            driver.conditions.subscribe(),
-            driver.waiting_for.subscribe(),
-        );
-        let ((commands, command_receiver), mut tasks) =
-            (mpsc::channel(REQUESTS_MAX), JoinSet::new());
+        let assigned = driver.assigned.subscribe();
+        let machines = driver.machines.subscribe();
+        let conditions = driver.conditions.subscribe();
+        let waiting_for = driver.waiting_for.subscribe();
+        let (commands, command_receiver) = mpsc::channel(REQUESTS_MAX);
+        let mut tasks = JoinSet::new();
         let failed = driver.assigned.clone();
         tasks.spawn(driver.run(command_receiver, cluster.to_owned()));
         for (seed, name) in seeds.into_iter().enumerate() {
             tasks.spawn(addresses::watch_seed(seed, name, local, commands.clone()));
         }
-        let (cluster, mut supervisor) = (cluster.to_owned(), JoinSet::new());
+        let cluster = cluster.to_owned();
+        let mut supervisor = JoinSet::new();
         supervisor.spawn(supervise(tasks, failed));
         let departure = if self.leave_on_stop {
             Departure::Leaving
@@ -251,10 +251,8 @@ impl Discovery {
             commands.clone(),
             *policy,
         );
-        let (check, assigned) = (
-            report_conditions(node, self.0.conditions.clone()),
-            assigned.clone(),
-        );
+        let check = report_conditions(node, self.0.conditions.clone());
+        let assigned = assigned.clone();
         tokio::spawn(async move {
             let _check = check;
             task.run(request_receiver, assigned).await;
@@ -357,7 +355,8 @@ async fn open(
     directory: PathBuf,
     config: &DiscoveryConfig,
 ) -> Result<(StateFile, State), DiscoveryError> {
-    let (owner_only, existing_node) = (config.owner_only, config.existing_node);
+    let owner_only = config.owner_only;
+    let existing_node = config.existing_node;
     let opened = spawn_blocking(move || {
         let (file, state) = StateFile::open(&directory, owner_only)?;
         let mut state = match state {
@@ -399,8 +398,8 @@ mod tests {
     #[tokio::test]
     async fn discovery_task_panic_stops_node_with_panic_message() {
         let [node] = quorate::local::cluster(Sum::default).unwrap();
-        let ((commands, command_receiver), (_requests, request_receiver)) =
-            (mpsc::channel(1), mpsc::channel(1));
+        let (commands, command_receiver) = mpsc::channel(1);
+        let (_requests, request_receiver) = mpsc::channel(1);
         let (failed, assigned) = watch::channel(Ok(true));
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
@@ -408,14 +407,12 @@ mod tests {
             panic!("on purpose");
         });
         tokio::spawn(supervise(tasks, failed));
-        let (machines, policy) = (
-            watch::channel(Vec::new()).1,
-            Policy {
-                voters: 1,
-                replace_after: None,
-                follows_moves: true,
-            },
-        );
+        let machines = watch::channel(Vec::new()).1;
+        let policy = Policy {
+            voters: 1,
+            replace_after: None,
+            follows_moves: true,
+        };
         tokio::spawn(
             Task::new(node.of_any_engine(), machines, commands, policy)
                 .run(request_receiver, assigned),

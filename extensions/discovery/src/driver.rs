@@ -124,7 +124,8 @@ impl Driver {
 
     pub(crate) async fn run(mut self, mut commands: mpsc::Receiver<Command>, cluster: String) {
         let mut buffer = vec![0; BYTES_MAX];
-        let (mut warn_at, mut published) = (self.began + FIRST_WARNING, self.began);
+        let mut warn_at = self.began + FIRST_WARNING;
+        let mut published = self.began;
         let mut published_version = self.agent.gossip().me().version;
         loop {
             if let Err(error) = self.save().await {
@@ -261,7 +262,8 @@ impl Driver {
         {
             return Ok(());
         }
-        let (file, state) = (self.file.clone(), self.agent.state().clone());
+        let file = self.file.clone();
+        let state = self.agent.state().clone();
         let saved = spawn_blocking(move || file.save(&state)).await;
         match saved.map_err(std::io::Error::other).and_then(|saved| saved) {
             Ok(()) => {

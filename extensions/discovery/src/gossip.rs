@@ -173,11 +173,9 @@ impl Gossip {
     }
 
     fn profile_message(&self, is_request: bool) -> GossipMessage {
-        let (machine, version, profile) = (
-            self.me.machine,
-            self.me.version,
-            Profile::clone(&self.profile),
-        );
+        let machine = self.me.machine;
+        let version = self.me.version;
+        let profile = Profile::clone(&self.profile);
         GossipMessage::Digest(
             self.digest(),
             Appended(Some(ProfileMessage {
@@ -430,7 +428,8 @@ impl Gossip {
         for record in records {
             if record.machine == self.me.machine {
                 // The record is from an earlier start of this machine, or from a clone of its data that runs elsewhere.
-                let (start, me) = (record.version.start, &self.me);
+                let start = record.version.start;
+                let me = &self.me;
                 if start >= me.version.start
                     && record.started_at != me.started_at
                     && Some(start) > self.clone_start

@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn records_after_exchange_converge() {
-        let (mut one, mut other) = (Records::default(), Records::default());
+        let mut one = Records::default();
+        let mut other = Records::default();
         for machine in 0..40 {
             let side = if machine % 3 == 0 {
                 &mut one

@@ -88,7 +88,8 @@ mod tests {
 
     #[test]
     fn version_vectors_are_partially_ordered() {
-        let (one, more) = (vector(&[(1, 1), (2, 1)]), vector(&[(1, 1), (2, 2)]));
+        let one = vector(&[(1, 1), (2, 1)]);
+        let more = vector(&[(1, 1), (2, 2)]);
         assert_eq!(one.partial_cmp(&one), Some(Ordering::Equal));
         assert_eq!(one.partial_cmp(&more), Some(Ordering::Less));
         assert_eq!(more.partial_cmp(&one), Some(Ordering::Greater));

@@ -33,7 +33,8 @@ pub(crate) fn spread<'a, T>(
     count: usize,
     zone_of: impl Fn(&'a T) -> Option<&'a str>,
 ) -> Vec<&'a T> {
-    let (mut chosen, mut zones) = (Vec::new(), Zones::default());
+    let mut chosen = Vec::new();
+    let mut zones = Zones::default();
     while chosen.len() < count
         && let Some(best) =
             (0..candidates.len()).min_by_key(|at| zones.count(zone_of(candidates[*at])))

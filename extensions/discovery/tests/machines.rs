@@ -57,7 +57,8 @@ impl Fixture {
 
     /// Starts the machine with the data directory `directory`, at the port with index `port`.
     async fn start(&self, directory: &str, port: usize) -> Running {
-        let (directory, address) = (self.directory.path().join(directory), self.address(port));
+        let directory = self.directory.path().join(directory);
+        let address = self.address(port);
         let seeds = [0, 1, 2].map(|seed| self.address(self.first_seed + seed));
         // Retry, because the sockets of a stopped machine close asynchronously.
         let start = async || {
@@ -203,7 +204,8 @@ async fn machine_leaving_is_replaced_and_never_suspected() {
     let leader = three_machines[0].node.wait_for_leader().await.unwrap();
     three_machines.sort_by_key(|running| running.id() != leader);
     let [leaver, survivor, killed] = three_machines;
-    let (left, dead) = (leaver.id(), killed.id());
+    let left = leaver.id();
+    let dead = killed.id();
     let has_left = async || {
         leaver
             .discovery
@@ -279,7 +281,8 @@ async fn machine_leaving_is_replaced_and_never_suspected() {
 async fn replaced_machine_returns_as_standby() {
     let fixture = Fixture::new(Some(Duration::from_secs(10)));
     let [first, _second, third] = fixture.start_three().await;
-    let (standby, dead) = (fixture.start("d", 3).await, third.id());
+    let standby = fixture.start("d", 3).await;
+    let dead = third.id();
     third.stop().await;
     first
         .until("the replacement", |members| {

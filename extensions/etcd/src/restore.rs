@@ -27,7 +27,8 @@ pub async fn restore(
     settings: &Settings,
     flags: RestoreFlags,
 ) -> Result<(), Explanation> {
-    let (data, existed) = (&settings.data, settings.data.exists());
+    let data = &settings.data;
+    let existed = settings.data.exists();
     let directory = DataDirectory::open(data, &settings.log)?;
     check_empty(data).map_err(|error| format!("--data-dir: {error}"))?;
     check_empty(&settings.log).map_err(|error| format!("--wal-dir: {error}"))?;
@@ -96,7 +97,8 @@ impl Restore<'_> {
 
     /// Replaces the backup by a backup with the bumped revision. Reads the state through a temporary log, which works for all formats.
     async fn bump_revision(&self) -> Result<(), String> {
-        let (log, amount) = (self.directory.new_log(), self.flags.revision_bump);
+        let log = self.directory.new_log();
+        let amount = self.flags.revision_bump;
         let cluster = self.describe_backup().await?.cluster;
         let (_, mut state) = self.create_log(&log).await?;
         fs::remove_dir_all(&log).map_err(|error| self.write_error(&error))?;

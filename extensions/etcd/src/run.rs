@@ -37,7 +37,8 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
         () = &mut stop => return Ok(()),
     };
     peer_ports.connections = lifecycle.divert_roster_queries(peer_ports.connections);
-    let (id, members) = (lifecycle.origin().id, &lifecycle.origin().members);
+    let id = lifecycle.origin().id;
+    let members = &lifecycle.origin().members;
     let (transport, credentials) = peer_ports
         .transport(settings, id, members)
         .map_err(Explanation::new)?;
@@ -84,10 +85,8 @@ async fn run_member(settings: &Settings) -> Result<(), Explanation> {
 
 /// Returns a future that ends at SIGTERM or SIGINT.
 fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
-    let (mut terminate, mut interrupt) = (
-        signal(SignalKind::terminate())?,
-        signal(SignalKind::interrupt())?,
-    );
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
     Ok(async move {
         tokio::select! {
             _ = terminate.recv() => {}

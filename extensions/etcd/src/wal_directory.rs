@@ -15,7 +15,8 @@ const RECORD: &str = "wal-dir";
 /// # Errors
 /// A message that says where the log was, and how to move it.
 pub fn check(data: &Path, log: &Path) -> Result<(), Explanation> {
-    let (record, inside) = (data.join(RECORD), data.join("log"));
+    let record = data.join(RECORD);
+    let inside = data.join("log");
     let problem = |error: io::Error| format!("{}: {error}", record.display());
     let previous = match fs::read_to_string(&record) {
         Ok(path) => Some(path),
@@ -69,7 +70,8 @@ mod tests {
 
     #[test]
     fn changed_flag_without_moved_log_is_refused() {
-        let (data, disk) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let data = tempfile::tempdir().unwrap();
+        let disk = tempfile::tempdir().unwrap();
         let (data, inside, outside) = (
             data.path(),
             data.path().join("log"),

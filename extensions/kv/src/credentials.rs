@@ -244,7 +244,8 @@ impl LoadedCredentials {
 
     /// Returns the health check that reports failed reloads and the certificate for clients. The transport reports its own certificates.
     pub(crate) fn health_check(&self) -> impl Fn(&mut Findings) + Send + Sync + use<> {
-        let (reloader, client_tls) = (self.reloader.clone(), self.client_tls.clone());
+        let reloader = self.reloader.clone();
+        let client_tls = self.client_tls.clone();
         move |findings| {
             reloader.check_health(findings);
             client_tls.iter().for_each(|tls| tls.check_health(findings));

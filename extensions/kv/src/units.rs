@@ -42,7 +42,8 @@ fn whole_units(
     unit: Duration,
     range: RangeInclusive<u64>,
 ) -> Option<u64> {
-    let (nanos, unit) = (time.ok()?.as_nanos(), unit.as_nanos());
+    let nanos = time.ok()?.as_nanos();
+    let unit = unit.as_nanos();
     let units = u64::try_from(nanos.div_ceil(unit)).ok()?;
     (range.contains(&units) && nanos >= u128::from(*range.start()) * unit).then_some(units)
 }

@@ -37,13 +37,17 @@ where
     R: Future<Output = Result<(), E>> + Send + 'static,
     E: Send + 'static,
 {
-    let (phase, request) = (Arc::new(AtomicU8::new(WARMING_UP)), Arc::new(request));
-    let (mut running, timed) = (JoinSet::new(), timed.max(1));
+    let phase = Arc::new(AtomicU8::new(WARMING_UP));
+    let request = Arc::new(request);
+    let mut running = JoinSet::new();
+    let timed = timed.max(1);
     for id in 0..clients {
-        let (phase, request) = (phase.clone(), request.clone());
+        let phase = phase.clone();
+        let request = request.clone();
         let mut sampling = (0..timed).cycle().skip(id % timed);
         running.spawn(async move {
-            let (mut completed, mut latencies) = (0_u64, Vec::new());
+            let mut completed = 0_u64;
+            let mut latencies = Vec::new();
             loop {
                 let start = (sampling.next() == Some(0)).then(Instant::now);
                 request(id).await?;
@@ -64,7 +68,8 @@ where
     sleep(time).await;
     phase.store(FINISHED, Relaxed);
     let counted = begin.elapsed();
-    let (mut all, mut latency) = (0.0, Latency::default());
+    let mut all = 0.0;
+    let mut latency = Latency::default();
     while let Some(client) = running.join_next().await {
         let (completed, latencies) = task_output(client)?;
         all += completed as f64;

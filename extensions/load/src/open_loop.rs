@@ -102,11 +102,13 @@ impl OpenLoop {
         let first_measured = schedule.requests_in(self.warm_up);
         let measured = schedule.requests_in(self.duration);
         let deadline = schedule.due(first_measured + measured) + self.timeout;
-        let (mut tally, mut in_flight) = (Tally::default(), JoinSet::new());
+        let mut tally = Tally::default();
+        let mut in_flight = JoinSet::new();
         let send_all = async {
             let mut burst = 0;
             for number in 0..first_measured + measured {
-                let (due, is_measured) = (schedule.due(number), number >= first_measured);
+                let due = schedule.due(number);
+                let is_measured = number >= first_measured;
                 burst = if ticker.wait_until(due).await {
                     0
                 } else {
@@ -187,7 +189,8 @@ struct Ticker {
 
 impl Ticker {
     fn start(schedule: Schedule) -> io::Result<Self> {
-        let (tick, (running, stopped)) = (Arc::new(Notify::new()), mpsc::channel());
+        let tick = Arc::new(Notify::new());
+        let (running, stopped) = mpsc::channel();
         let ticker = Self {
             tick: Arc::clone(&tick),
             _running: running,
@@ -270,7 +273,8 @@ impl Tally {
     }
 
     fn finish(self, rate: u32, requests: u64) -> Step {
-        let (succeeded, offered) = (self.latency.count(), f64::from(rate));
+        let succeeded = self.latency.count();
+        let offered = f64::from(rate);
         // The span of the responses excludes the latency itself, so a long round trip does not lower the rate.
         let span = self.span.map_or(0.0, |(first, last)| {
             (last - first).as_secs_f64() + 1.0 / offered

@@ -65,7 +65,8 @@ fn draw_heading(report: &Report, area: &Area<'_>) -> Drawn {
     area.draw(&Text::new(report.title.as_str(), (14, 10), font(19)))?;
     let mut x = 20;
     let mut label = |text: &str| {
-        let (marker, style) = ((x, 41), font(16));
+        let marker = (x, 41);
+        let style = font(16);
         area.draw(&Text::new(text, (x + 10, 35), style.clone()))?;
         x += 36 + i32::try_from(area.estimate_text_size(text, &style)?.0).unwrap_or(0);
         Ok(marker)

@@ -65,11 +65,9 @@ impl Report {
             _ if step.is_within(self.bound()) => "ok".to_owned(),
             _ => "p99 above the bound".to_owned(),
         };
-        let (offered, achieved, width) = (
-            step.offered_per_second,
-            step.achieved_per_second,
-            self.name_width(),
-        );
+        let offered = step.offered_per_second;
+        let achieved = step.achieved_per_second;
+        let width = self.name_width();
         format!(
             "| {name:width$} | {offered:>10} | {achieved:>10.0} | {} | {result:6} |",
             latencies.join(" | ")

@@ -147,10 +147,8 @@ async fn zero_or_huge_setting_is_refused() {
 
 #[tokio::test(start_paused = true)]
 async fn ladder_stops_at_the_knee_and_bisects() {
-    let (ladder, mut series) = (
-        Ladder::doubling(100, 100_000, ms(20)),
-        Series::new("5 workers"),
-    );
+    let ladder = Ladder::doubling(100, 100_000, ms(20));
+    let mut series = Series::new("5 workers");
     while let Some(rate) = ladder.next_rate(&series) {
         series.steps.push(step_with_workers(5, rate).await);
     }
@@ -182,7 +180,8 @@ fn step(offered_per_second: u32, p99_ms: f64, failed: bool) -> Step {
 
 #[test]
 fn ladder_continues_after_high_p99_and_ends_at_last_rate() {
-    let (ladder, mut series) = (Ladder::doubling(100, 150, ms(20)), Series::new("a"));
+    let ladder = Ladder::doubling(100, 150, ms(20));
+    let mut series = Series::new("a");
     series.steps.push(step(100, 50.0, false));
     assert_eq!(ladder.next_rate(&series), Some(150));
     series.steps.push(step(150, 5.0, false));
@@ -191,7 +190,8 @@ fn ladder_continues_after_high_p99_and_ends_at_last_rate() {
 
 #[test]
 fn ladder_ends_after_second_missed_rate() {
-    let (ladder, mut series) = (Ladder::of([100, 200, 400], ms(20)), Series::new("a"));
+    let ladder = Ladder::of([100, 200, 400], ms(20));
+    let mut series = Series::new("a");
     series.steps.push(step(100, 5.0, true));
     assert_eq!(ladder.next_rate(&series), Some(200));
     series.steps.push(step(200, 5.0, true));

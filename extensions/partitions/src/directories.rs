@@ -198,7 +198,8 @@ impl<D: DiskPartition> Disk<OnDisk<D>> for Directories<D> {
         create_private(&directory)?;
         export(&directory)?;
         let copy = (self.open)(&directory).map_err(failure)?;
-        let (mut rest, mut version) = (Some(range), 0);
+        let mut rest = Some(range);
+        let mut version = 0;
         let pages = iter::from_fn(|| {
             let range = rest.take()?;
             let page = page_of(&copy, &range, bytes_max)

@@ -113,7 +113,8 @@ impl Procedure for BeginExport {
     type Output = Image;
 
     async fn serve(self, router: &Router) -> Result<Image, Error> {
-        let (Self { id, group }, context) = (self, &*router.context);
+        let Self { id, group } = self;
+        let context = &*router.context;
         if context.exports.contains(id) {
             return Ok(exported(router, id)?.image.clone());
         }

@@ -60,7 +60,8 @@ impl Gossip {
             context
                 .map_where(next_round_at, |_| context.has_new_connections())
                 .await?;
-            let (map, mut hosts) = (context.latest.get(), context.take_new_connections());
+            let map = context.latest.get();
+            let mut hosts = context.take_new_connections();
             let others: Vec<NodeId> = map.hosts().filter(|host| *host != context.id).collect();
             hosts.extend(
                 round
@@ -105,15 +106,14 @@ impl Gossip {
 
     /// Asks each host for a newer map, until all have responded or the wait has ended.
     async fn ask_all_hosts(&self) {
-        let (context, timeout) = (&*self.context, self.context.config.probe_timeout);
+        let context = &*self.context;
+        let timeout = self.context.config.probe_timeout;
         let deadlines =
             [WAIT_TIMEOUTS, CONNECTED_WAIT_TIMEOUTS].map(|count| context.after(timeout * count));
         let mut responded = BTreeSet::from([context.id]);
         loop {
-            let (map, members) = (
-                context.latest.get(),
-                context.map_replica().status().membership,
-            );
+            let map = context.latest.get();
+            let members = context.map_replica().status().membership;
             let mut hosts: BTreeSet<NodeId> = map.hosts().chain(members.members()).collect();
             hosts.extend(self.initial_hosts.iter().filter(|_| map.epoch() == 0));
             let is_connected = |host: &NodeId| {
@@ -189,10 +189,8 @@ impl Gossip {
 
 /// Asks `host` for a map with an epoch above `newer_than`, and publishes that map. Returns true if the host has responded.
 pub(crate) async fn fetch_map(context: &HostContext, host: NodeId, newer_than: u64) -> bool {
-    let (deadline, required) = (
-        context.after(context.config.probe_timeout),
-        context.rpc.identity.required(),
-    );
+    let deadline = context.after(context.config.probe_timeout);
+    let required = context.rpc.identity.required();
     let Ok(response) = context
         .rpc
         .call(host, Kind::Map { newer_than }, Bytes::new(), deadline)

@@ -90,7 +90,8 @@ impl Spool {
         mut file: File,
         chunks: impl Iterator<Item = Result<Bytes, E>>,
     ) -> Result<Self, E> {
-        let (mut tally, mut extents) = (Tally::default(), Vec::new());
+        let mut tally = Tally::default();
+        let mut extents = Vec::new();
         for chunk in chunks {
             let chunk = chunk?;
             file.write_all(&chunk)?;
@@ -136,7 +137,8 @@ impl Spool {
             Chunks::Memory(chunks) => chunks.get(number).cloned().ok_or_else(missing),
             Chunks::File(file, extents) => {
                 let &(offset, len) = extents.get(number).ok_or_else(missing)?;
-                let (mut file, mut chunk) = (lock(file), vec![0; len]);
+                let mut file = lock(file);
+                let mut chunk = vec![0; len];
                 file.seek(SeekFrom::Start(offset))?;
                 file.read_exact(&mut chunk)?;
                 Ok(chunk.into())

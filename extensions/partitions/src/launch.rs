@@ -63,7 +63,9 @@ impl Launch {
             start_map,
             shards,
         } = self;
-        let (id, clock, latest) = (host.id(), host.clock(), Arc::new(LatestMap::default()));
+        let id = host.id();
+        let clock = host.clock();
+        let latest = Arc::new(LatestMap::default());
         let has_logs = host.groups().into_iter().any(Map::is_partition_id);
         let identity = Arc::new(IdentityCheck::new(latest.clone(), has_logs));
         let rpc = Rpc::new(
@@ -113,7 +115,8 @@ impl Launch {
         let listener_factory = listener_factory(host.clone());
         let gossip = Gossip::new(context.clone(), host.clone(), initial_hosts);
         let replica_manager = ReplicaManager::new(context.clone(), host, shards);
-        let (server, reconciler) = (Server::new(router.clone()), Reconciler::new(router.clone()));
+        let server = Server::new(router.clone());
+        let reconciler = Reconciler::new(router.clone());
         let manage_replicas = async move {
             unless(Box::pin(map_manager.run(&context)), replica_manager.run()).await;
             context.stop();

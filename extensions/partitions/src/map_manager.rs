@@ -92,7 +92,8 @@ impl MapManager {
         generation: u32,
         first_map: Option<Map>,
     ) -> Result<Node<MapMachine>, StartError> {
-        let (me, first_map) = (self.host.id(), first_map.map(Arc::new));
+        let me = self.host.id();
+        let first_map = first_map.map(Arc::new);
         let voters = match (&first_map, &self.layout) {
             (Some(_), _) => vec![me],
             (None, Some(layout)) if generation == 0 => layout.map_voters().to_vec(),

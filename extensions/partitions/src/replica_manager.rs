@@ -167,7 +167,8 @@ impl ReplicaManager {
 
     async fn apply_map(&mut self, map: &Map, mut is_synced: bool, is_own: bool) {
         is_synced |= mutated("replica-manager/stale-map-removes-logs");
-        let (me, mut failures) = (self.context.id, BTreeMap::new());
+        let me = self.context.id;
+        let mut failures = BTreeMap::new();
         let logs: BTreeSet<GroupId> = self.host.groups().into_iter().collect();
         let mut groups: BTreeSet<GroupId> =
             logs.iter().copied().chain(self.shards.groups()).collect();
@@ -183,7 +184,8 @@ impl ReplicaManager {
             .into_iter()
             .filter(|group| Map::is_partition_id(*group))
         {
-            let (start, has_log) = (self.start_of(map, group, is_synced), logs.contains(&group));
+            let start = self.start_of(map, group, is_synced);
+            let has_log = logs.contains(&group);
             match start {
                 Some(start) if has_log || is_synced => {
                     let outcome = self

@@ -95,11 +95,10 @@ impl Router {
 
     /// Proposes a step to `group` through a local or remote replica.
     pub(crate) async fn send_step(&self, group: GroupId, step: &Step) -> Result<Progress, Error> {
-        let (context, bytes) = (&*self.context, step_bytes(step).map_err(Error::unreadable)?);
-        let (map, deadline) = (
-            context.latest.get(),
-            context.after(context.config.request_deadline),
-        );
+        let context = &*self.context;
+        let bytes = step_bytes(step).map_err(Error::unreadable)?;
+        let map = context.latest.get();
+        let deadline = context.after(context.config.request_deadline);
         self.send_to_group(&map, group, EncodedStep(bytes.clone()), &bytes, deadline)
             .await?
             .into_progress()
@@ -328,7 +327,8 @@ pub(crate) fn group_by_partition<T>(
     items: impl IntoIterator<Item = T>,
     key: impl Fn(&T) -> &[u8],
 ) -> Vec<Vec<T>> {
-    let (mut groups, mut positions) = (Vec::<Vec<T>>::new(), BTreeMap::new());
+    let mut groups = Vec::<Vec<T>>::new();
+    let mut positions = BTreeMap::new();
     for item in items {
         let key = key(&item);
         let group = map

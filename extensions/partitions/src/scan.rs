@@ -17,7 +17,8 @@ where
     M: Future<Output = Result<Arc<Map>, Error>>,
     Q: Future<Output = Result<T, Error>>,
 {
-    let (mut results, mut cursor) = (Vec::new(), ScanCursor::new(range));
+    let mut results = Vec::new();
+    let mut cursor = ScanCursor::new(range);
     // The epoch of the map by which the last query was sent to a range that has been split since.
     let mut stale_epoch = None;
     while !cursor.is_done() {

@@ -196,7 +196,8 @@ impl Server {
         if self.procedures.contains(&(call.from, call.id)) {
             return;
         }
-        let (router, body_bytes) = (self.router.clone(), body.len());
+        let router = self.router.clone();
+        let body_bytes = body.len();
         let outcome = async move {
             let request = P::decode(body).map_err(Error::unreadable)?;
             encoded(&request.serve(&router).await?, false)
@@ -210,7 +211,8 @@ impl Server {
         if !self.context.is_admitted() {
             return self.respond(call, Err(self.context.not_admitted()));
         }
-        let (context, body_bytes) = (self.context.clone(), body.len());
+        let context = self.context.clone();
+        let body_bytes = body.len();
         let outcome = async move {
             context
                 .partition_type
@@ -270,7 +272,8 @@ impl Server {
             Ok(body) => frame_of(Ok(()), body),
             Err(error) => frame_of(Err(error), Bytes::new()),
         };
-        let (bytes, bytes_max) = (frame.len(), self.context.rpc.frame_bytes_max());
+        let bytes = frame.len();
+        let bytes_max = self.context.rpc.frame_bytes_max();
         if bytes > bytes_max {
             let reason = format!(
                 "the response takes {bytes} bytes, and the frame size limit is {bytes_max}"

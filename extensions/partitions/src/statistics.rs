@@ -155,10 +155,8 @@ mod tests {
 
     #[test]
     fn recent_requests_give_steady_rate_and_expire() {
-        let (statistics, group) = (
-            Statistics::new(NodeId(1), &NodeConfig::default()),
-            GroupId(7),
-        );
+        let statistics = Statistics::new(NodeId(1), &NodeConfig::default());
+        let group = GroupId(7);
         let at = |seconds| Time::ZERO + Duration::from_secs(seconds);
         for second in 0..35 {
             [true, false, false]

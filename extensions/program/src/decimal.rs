@@ -32,10 +32,8 @@ impl Decimal {
 
     /// Returns the product with `unit`, rounded down. Returns `None` on overflow.
     pub(crate) fn times(self, unit: u128) -> Option<u128> {
-        let (product, power) = (
-            self.digits.checked_mul(unit)?,
-            10_u128.checked_pow(self.exponent.unsigned_abs()),
-        );
+        let product = self.digits.checked_mul(unit)?;
+        let power = 10_u128.checked_pow(self.exponent.unsigned_abs());
         if self.exponent < 0 {
             Some(power.map_or(0, |power| product / power))
         } else {

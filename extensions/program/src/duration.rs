@@ -39,7 +39,8 @@ pub fn hours(text: &str) -> Result<Duration, String> {
 
 /// Parses a sequence of numbers with units, or a single number of `default_unit`.
 fn parse(text: &str, default_unit: Duration) -> Option<Duration> {
-    let (mut rest, mut nanos) = (text.trim(), 0_u128);
+    let mut rest = text.trim();
+    let mut nanos = 0_u128;
     if let (number, "") = Decimal::split(rest)? {
         (rest, nanos) = ("", number.times(default_unit.as_nanos())?);
     }

@@ -137,7 +137,8 @@ impl Logging {
 
 /// Parses the value of `RUST_LOG`. Also returns its invalid parts.
 pub(crate) fn parse_filter(text: &str) -> (Targets, Vec<String>) {
-    let (mut targets, mut invalid) = (Targets::new().with_default(Level::INFO), Vec::new());
+    let mut targets = Targets::new().with_default(Level::INFO);
+    let mut invalid = Vec::new();
     let level = |text: &str| {
         text.parse::<LevelFilter>()
             .ok()

@@ -34,10 +34,8 @@ pub struct Usage {
 impl Usage {
     /// Returns the current usage. Blocks while it lists the open files.
     pub fn now() -> Option<Self> {
-        let (status, stat) = (
-            read("/proc/self/status".as_ref())?,
-            read("/proc/self/stat".as_ref())?,
-        );
+        let status = read("/proc/self/status".as_ref())?;
+        let stat = read("/proc/self/stat".as_ref())?;
         // The program's name may contain spaces. Field 3 of proc_pid_stat(5) follows the name.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let time = |field: usize| {
@@ -91,7 +89,8 @@ fn system_limit(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let text = |path: &str| read(path.as_ref()).unwrap_or_default();
     let physical =
         number_after(&text("/proc/meminfo"), "MemTotal:").map(|kib| kib.saturating_mul(1024));
-    let (groups, mounts) = (text("/proc/self/cgroup"), text("/proc/self/mountinfo"));
+    let groups = text("/proc/self/cgroup");
+    let mounts = text("/proc/self/mountinfo");
     let files = mounts
         .lines()
         .filter_map(|mount| limit_files(mount, &groups))
@@ -124,7 +123,8 @@ fn limit_files(mount: &str, groups: &str) -> Option<Vec<PathBuf>> {
         .then_some(group)
     })?;
     let mut fields = place.split(' ').skip(3);
-    let (root, mount_point) = (fields.next()?, Path::new(fields.next()?));
+    let root = fields.next()?;
+    let mount_point = Path::new(fields.next()?);
     // A container may have only its own group mounted.
     let own = mount_point.join(Path::new(group).strip_prefix(root).unwrap_or(Path::new("")));
     let directories = own
@@ -163,10 +163,8 @@ mod tests {
 
     #[test]
     fn memory_limit_is_lowest_of_groups_and_physical_memory() {
-        let (own, parent) = (
-            "/sys/fs/cgroup/a/b/memory.max",
-            "/sys/fs/cgroup/a/memory.max",
-        );
+        let own = "/sys/fs/cgroup/a/b/memory.max";
+        let parent = "/sys/fs/cgroup/a/memory.max";
         assert_eq!(limit(VERSION_2, "0::/a/b\n", &[(own, "max\n")]), Some(8192));
         assert_eq!(
             limit(
@@ -184,10 +182,8 @@ mod tests {
             ),
             Some(2000)
         );
-        let (groups, own) = (
-            "5:cpu:/\n4:memory:/pod/app\n0::/\n",
-            "/sys/fs/cgroup/memory/app/memory.limit_in_bytes",
-        );
+        let groups = "5:cpu:/\n4:memory:/pod/app\n0::/\n";
+        let own = "/sys/fs/cgroup/memory/app/memory.limit_in_bytes";
         assert_eq!(limit(VERSION_1, groups, &[(own, "1000\n")]), Some(1000));
         assert_eq!(
             limit(VERSION_1, groups, &[(own, "9223372036854771712\n")]),

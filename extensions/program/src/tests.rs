@@ -288,7 +288,8 @@ proptest! {
 
     #[test]
     fn size_is_exact_or_rejected(number: u64, shift in 0..64_u32, power in 1..=4_u32, suffix in "(b|B|i|iB)?") {
-        let (number, prefix) = (number >> shift, ["k", "M", "g", "T"][power as usize - 1]);
+        let number = number >> shift;
+        let prefix = ["k", "M", "g", "T"][power as usize - 1];
         let unit = if suffix.is_empty() { 1000_u64 } else { 1024 }.pow(power);
         prop_assert_eq!(size::bytes(&format!("{number}{prefix}{suffix}")).ok(), number.checked_mul(unit));
     }
@@ -340,7 +341,8 @@ fn fuzz_parsers_keep_their_properties() {
     let input = prop::collection::vec(fragment, 0..8).prop_map(|fragments| fragments.concat());
     let time = env::var("QUORATE_FUZZ_SECONDS")
         .map_or(Duration::ZERO, |time| duration::seconds(&time).unwrap());
-    let (start, cases) = (Instant::now(), 2000);
+    let start = Instant::now();
+    let cases = 2000;
     for seed in 1.. {
         let outcome = TestRunner::new(Config {
             cases,

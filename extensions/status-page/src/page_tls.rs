@@ -38,7 +38,8 @@ impl PageTls {
     {
         let refusals = Arc::new(RefusalLog::new("the status page"));
         Self(Arc::new(move |stream| {
-            let (from, refusals) = (stream.peer_addr().ok(), Arc::clone(&refusals));
+            let from = stream.peer_addr().ok();
+            let refusals = Arc::clone(&refusals);
             let accepting = accept(stream);
             Box::pin(async move {
                 let accepted = accepting

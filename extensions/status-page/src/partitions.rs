@@ -271,7 +271,8 @@ impl PartitionRow {
                 .iter()
                 .fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"))
         };
-        let (range, work) = (Span::range(&partition.span), partition.work());
+        let range = Span::range(&partition.span);
+        let work = partition.work();
         let attention = match partition.group.health {
             GroupHealth::NoQuorum => 6,
             GroupHealth::NoLeader => 5,

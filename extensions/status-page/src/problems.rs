@@ -153,10 +153,8 @@ fn commands(
             format!("node.remove({node})"),
         ),
     };
-    let (address, remove) = (
-        ("It runs at another address", address),
-        ("It is permanently lost", remove),
-    );
+    let address = ("It runs at another address", address);
+    let remove = ("It is permanently lost", remove);
     match problem.kind {
         ProblemKind::MemberUnreachable => vec![address, remove],
         ProblemKind::StoreRefused => vec![remove],

@@ -101,7 +101,8 @@ impl Responder {
                     self.partitions()
                 );
                 let gauges = partitions.iter().flatten().flat_map(|state| &state.gauges);
-                let (cluster, status) = (self.source.cluster(), self.source.status());
+                let cluster = self.source.cluster();
+                let status = self.source.status();
                 let text =
                     metrics::render(&cluster, &status, &health, &families, gauges, &self.config);
                 new_response(
@@ -173,7 +174,8 @@ impl Responder {
         {
             return readiness.clone();
         }
-        let (begun, ready_max) = (Instant::now(), self.config.ready_max);
+        let begun = Instant::now();
+        let ready_max = self.config.ready_max;
         let readiness = match timeout(ready_max, self.source.read()).await {
             Ok(Ok(())) => Ok(begun.elapsed()),
             Ok(Err(reason)) => Err(reason),

@@ -168,11 +168,10 @@ async fn serve(stream: ByteStream, responder: Arc<impl Handler>) {
     let Ok(stream) = stream.into_tcp() else {
         return;
     };
-    let (connection_max, bytes_max) = (
-        responder.config().connection_max,
-        responder.config().request_bytes_max,
-    );
-    let (from, tls) = (stream.peer_addr().ok(), responder.config().tls.clone());
+    let connection_max = responder.config().connection_max;
+    let bytes_max = responder.config().request_bytes_max;
+    let from = stream.peer_addr().ok();
+    let tls = responder.config().tls.clone();
     let service = service_fn(move |request| {
         let responder = responder.clone();
         async move { Ok::<_, Infallible>(responder.handle(&request, from).await) }

@@ -149,7 +149,8 @@ fn leader_without_node_3() -> Status {
 /// Returns the status of a candidate that reaches no peer.
 fn without_leader() -> Status {
     let closed = |peer| connection(peer, ConnectionState::Closed, Some("connection refused"));
-    let (role, connections) = (Role::Candidate, vec![closed(2), closed(3)]);
+    let role = Role::Candidate;
+    let connections = vec![closed(2), closed(3)];
     Status {
         role,
         leader: None,
@@ -161,7 +162,8 @@ fn without_leader() -> Status {
 
 fn stopped() -> Status {
     let stopped = Some("the log cannot be written: input/output error (os error 5)".into());
-    let (role, connections) = (Role::Follower, Vec::new());
+    let role = Role::Follower;
+    let connections = Vec::new();
     Status {
         role,
         leader: None,

@@ -46,7 +46,8 @@ impl StatusPageConfig {
         cluster: &str,
         reason: impl Fn() -> String + Send + Sync + 'static,
     ) -> io::Result<StatusPage> {
-        let (cluster, authenticator) = (cluster.to_owned(), Authenticator::default());
+        let cluster = cluster.to_owned();
+        let authenticator = Authenticator::default();
         StatusPage::open_for_handler(
             address,
             Waiting {
@@ -93,7 +94,8 @@ impl<F: Fn() -> String + Send + Sync + 'static> Handler for Waiting<F> {
                 self.metrics(),
             ),
             "/status.json" => {
-                let (cluster, reason) = (&self.cluster, (self.reason)());
+                let cluster = &self.cluster;
+                let reason = (self.reason)();
                 let report = serde_json::json!({ "state": "waiting", "cluster": cluster, "ready": false, "waiting_for": reason });
                 new_response(StatusCode::OK, "application/json", report.to_string())
             }
@@ -105,7 +107,8 @@ impl<F: Fn() -> String + Send + Sync + 'static> Handler for Waiting<F> {
 impl<F: Fn() -> String> Waiting<F> {
     /// Returns the HTML page. It reloads itself, and so becomes the node's page.
     fn page(&self) -> Response<Full<Bytes>> {
-        let (cluster, reason) = (html_text(&self.cluster), html_text(&(self.reason)()));
+        let cluster = html_text(&self.cluster);
+        let reason = html_text(&(self.reason)());
         let seconds = self.config.refresh_every.as_secs().max(2);
         let html = format!(
             "<!doctype html>\n<html lang=\"en\">\n<meta charset=\"utf-8\">\n\
@@ -157,10 +160,8 @@ mod tests {
     }
 
     async fn get(page: &StatusPage, path: &str) -> String {
-        let (mut stream, mut reply) = (
-            TcpStream::connect(page.local_addr()).await.unwrap(),
-            String::new(),
-        );
+        let mut stream = TcpStream::connect(page.local_addr()).await.unwrap();
+        let mut reply = String::new();
         stream
             .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
             .await

@@ -131,7 +131,8 @@ impl Work {
 
     /// Returns the latency of each operation; `None` if it has ended with a conflict.
     async fn repeat(self, duration: Duration) -> Result<Vec<Option<Duration>>> {
-        let (start, mut latencies) = (Instant::now(), Vec::new());
+        let start = Instant::now();
+        let mut latencies = Vec::new();
         while latencies.is_empty() || start.elapsed() < duration {
             let began = Instant::now();
             latencies.push(match self.once().await {
@@ -316,10 +317,8 @@ async fn hot_key(tables: &[Table], hot: &str, rounds: usize, slice_ms: u64) -> R
                 slice_ms,
             )
             .await?;
-            let (alone, rate) = (
-                singles.iter().map(Series::rate).sum::<f64>() / 3.0,
-                contended.rate(),
-            );
+            let alone = singles.iter().map(Series::rate).sum::<f64>() / 3.0;
+            let rate = contended.rate();
             println!(
                 "| {place} | {kind} | {alone:.0} | {rate:.0} | {:.2} | {} |",
                 rate / alone,
@@ -337,10 +336,8 @@ async fn main() -> Result<()> {
     let is_short = has("--short") || !has("--bench");
     let (rounds, slice) = if is_short { (1_usize, 20) } else { (300, 20) };
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let (of_table, of_values) = (
-        hosts(&directory.path().join("table"))?,
-        hosts(&directory.path().join("values"))?,
-    );
+    let of_table = hosts(&directory.path().join("table"))?;
+    let of_values = hosts(&directory.path().join("values"))?;
     let (here, keys, tablets) = partitioned::<Tablet>(&of_table).await?;
     let (there, plain_keys, values) = partitioned::<Values>(&of_values).await?;
     let tables = tablets
@@ -424,7 +421,8 @@ async fn run_interleaved(mut all: Vec<&mut Series>, rounds: usize, slice_ms: u64
 fn report(singles: &[(&str, Series)], writes: &[Series], transactions: &[Series]) {
     println!("| one client | p50, ms | p99, ms | p50 in writes |\n|---|---|---|---|");
     for (kind, series) in singles {
-        let (p50, p99) = (series.millis(50), series.millis(99));
+        let p50 = series.millis(50);
+        let p99 = series.millis(99);
         println!(
             "| {kind} | {p50:.3} | {p99:.3} | {:.2} |",
             p50 / singles[0].1.millis(50)
@@ -435,8 +433,10 @@ fn report(singles: &[(&str, Series)], writes: &[Series], transactions: &[Series]
     );
     println!("|---|---|---|---|---|");
     for ((width, plain), series) in WIDTHS.iter().zip(writes).zip(transactions) {
-        let (rate, plain) = (series.rate(), plain.rate());
-        let (gain, plain_gain) = (rate / transactions[0].rate(), plain / writes[0].rate());
+        let rate = series.rate();
+        let plain = plain.rate();
+        let gain = rate / transactions[0].rate();
+        let plain_gain = plain / writes[0].rate();
         println!("| {width} | {rate:.0} | {gain:.1} | {plain:.0} | {plain_gain:.1} |");
     }
 }

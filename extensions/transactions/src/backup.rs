@@ -173,8 +173,9 @@ impl Table {
 
     /// Returns spans that cover every key exactly once, by the route's map.
     fn known_spans(&self) -> Vec<Span> {
-        let (route, mut spans, mut next) =
-            (self.coordinator().route(), Vec::new(), Some(Key::default()));
+        let route = self.coordinator().route();
+        let mut spans = Vec::new();
+        let mut next = Some(Key::default());
         while let Some(start) = next.take() {
             match route.span_of(start.as_ref()) {
                 Some(Span::Slot { count, .. }) => {
@@ -208,7 +209,8 @@ impl RestoreTarget for TableRestore<'_> {
     type Loaded = u64;
 
     async fn stop(&self) -> Result<Restored, Error> {
-        let (id, timestamp) = (self.summary.id(), timestamp_of(self.summary)?);
+        let id = self.summary.id();
+        let timestamp = timestamp_of(self.summary)?;
         let load = self.table.bulk_load(id);
         retry(|| load.begin(timestamp)).await.map_err(refusal)?;
         let is_finished = retry(|| self.table.coordinator().is_load_finished(id)).await;
@@ -224,7 +226,10 @@ impl RestoreTarget for TableRestore<'_> {
         mut records: Records<'_, impl AsyncRead + AsyncSeek + Unpin>,
     ) -> Result<u64, Error> {
         let load = self.table.bulk_load(self.summary.id());
-        let (mut batch, mut bytes, mut count, mut is_last) = (Vec::new(), 0, 0, false);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
+        let mut count = 0;
+        let mut is_last = false;
         while !is_last {
             match records.next().await? {
                 Some(Record::Rows(rows)) => {

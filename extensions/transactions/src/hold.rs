@@ -35,12 +35,11 @@ impl HistoryHold {
         coordinator: &Arc<Coordinator>,
         scope: HoldScope,
     ) -> Result<Self, Error> {
-        let (deadline, range) = (coordinator.deadline(), &scope.range);
+        let deadline = coordinator.deadline();
+        let range = &scope.range;
         let try_acquire = || async {
-            let (timestamp, id) = (
-                coordinator.timestamp_of(range, deadline).await?,
-                coordinator.roll(),
-            );
+            let timestamp = coordinator.timestamp_of(range, deadline).await?;
+            let id = coordinator.roll();
             let (keep, dropped) = oneshot::channel();
             let task = coordinator.runtime().spawn(coordinator.clone().keep_hold(
                 id,

@@ -69,7 +69,8 @@ impl FromStr for TransactionName {
 
 /// Reverses [`escape_ascii`](slice::escape_ascii).
 fn unescape(text: &str) -> Option<Bytes> {
-    let (mut bytes, mut key) = (text.bytes(), Vec::new());
+    let mut bytes = text.bytes();
+    let mut key = Vec::new();
     let digit = |byte: Option<u8>| char::from(byte?).to_digit(16).map(|digit| digit as u8);
     while let Some(byte) = bytes.next() {
         key.push(match (byte == b'\\').then(|| bytes.next()) {

@@ -94,7 +94,8 @@ impl SlotKeys {
         let mut keys = lock(&self.0);
         if keys.len() != count {
             *keys = vec![None; count];
-            let (mut candidates, mut missing) = ((0..u32::MAX).map(u32::to_le_bytes), count);
+            let mut candidates = (0..u32::MAX).map(u32::to_le_bytes);
+            let mut missing = count;
             while missing > 0
                 && let Some(key) = candidates.next()
             {
@@ -202,10 +203,8 @@ mod tests {
                 start,
                 end: (!random.one_in(5)).then_some(end),
             };
-            let (short, Key(key)) = (
-                shorten_bounds(range.clone()),
-                edge_key(&mut random, KEY_BYTES_MAX),
-            );
+            let short = shorten_bounds(range.clone());
+            let Key(key) = edge_key(&mut random, KEY_BYTES_MAX);
             let is_enclosed = !short.is_empty() && {
                 let keys = RangePart::of_range(short).keys;
                 keys[0] <= key && key <= keys[1]
@@ -216,7 +215,8 @@ mod tests {
 
     #[test]
     fn cursor_over_hash_partitions_visits_each_slot_once() {
-        let (mut cursor, slot_keys) = (Cursor::new(KeyRange::new("a", "z")), SlotKeys::default());
+        let mut cursor = Cursor::new(KeyRange::new("a", "z"));
+        let slot_keys = SlotKeys::default();
         let slot = |index| Span::Slot { index, count: 50 };
         for index in 0..50 {
             let part = cursor.part(&slot(7), &slot_keys).unwrap();

@@ -124,7 +124,8 @@ impl Route for Router {
     }
 
     fn hosted(&self) -> Option<(NodeId, Vec<Bytes>)> {
-        let (map, host) = (self.partitions.map(), self.partitions.id());
+        let map = self.partitions.map();
+        let host = self.partitions.id();
         let is_here = |partition: &&MapEntry| {
             let placement = map.placement(partition.group);
             placement.is_some_and(|it| it.hosts().contains(&host) || it.leaving().contains(&host))

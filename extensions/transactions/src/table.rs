@@ -293,10 +293,14 @@ impl Table {
         name: Option<&TransactionName>,
         work: impl AsyncFnOnce(&mut Transaction) -> Result<T, E> + Clone,
     ) -> Result<Result<T, E>, Error> {
-        let (coordinator, deadline) = (&self.coordinator, self.coordinator.deadline());
-        let (mut turns, mut tries, mut earlier_error) = (Turns::default(), 0, None);
+        let coordinator = &self.coordinator;
+        let deadline = self.coordinator.deadline();
+        let mut turns = Turns::default();
+        let mut tries = 0;
+        let mut earlier_error = None;
         loop {
-            let (deadline_of_run, mut probes) = (turns.extend(deadline), Probes::new());
+            let deadline_of_run = turns.extend(deadline);
+            let mut probes = Probes::new();
             let earlier_commit = match name {
                 Some(name) => coordinator.find_commit(name, deadline_of_run).await,
                 None => Ok(None),
@@ -304,7 +308,8 @@ impl Table {
             let outcome = match earlier_commit {
                 Ok(Some(commit)) => decode_result(commit).map(Ok),
                 Ok(None) => {
-                    let (inheritance, freshness) = (turns.inheritance(), turns.freshness(tries));
+                    let inheritance = turns.inheritance();
+                    let freshness = turns.freshness(tries);
                     let mut transaction = Transaction::new(
                         coordinator.clone(),
                         inheritance,

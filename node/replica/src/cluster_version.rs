@@ -79,7 +79,8 @@ impl ClusterVersion {
         if self.covers(agreed) {
             return Ok(());
         }
-        let (machine, core) = (agreed.machine, agreed.core);
+        let machine = agreed.machine;
+        let core = agreed.core;
         Err(Failure(if self.machine < machine {
             Incompatibility::OldStateMachine {
                 agreed: machine,

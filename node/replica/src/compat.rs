@@ -279,7 +279,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             options,
             engine,
         } = start;
-        let (config, is_hosted) = (options.into(), false);
+        let config = options.into();
+        let is_hosted = false;
         Self::new(
             ReplicaSetup {
                 identity,

@@ -281,7 +281,8 @@ impl NodeConfig {
     /// Checks the constraints between the options.
     fn check_consistency(&self) -> Result<(), OptionError> {
         let invalid = |option, problem| Err(OptionError::new(option, problem));
-        let (min, max) = (self.election_timeout_min, self.election_timeout_max);
+        let min = self.election_timeout_min;
+        let max = self.election_timeout_max;
         if min / 2 < self.heartbeat {
             let heartbeat = self.heartbeat;
             let problem = format!(
@@ -325,13 +326,12 @@ impl NodeConfig {
             );
             return invalid("entry_bytes_max", problem);
         }
-        let (count, bytes) = (
-            self.labels.len(),
-            self.labels
-                .iter()
-                .map(|(key, value)| key.len() + value.len())
-                .sum::<usize>(),
-        );
+        let count = self.labels.len();
+        let bytes = self
+            .labels
+            .iter()
+            .map(|(key, value)| key.len() + value.len())
+            .sum::<usize>();
         if count > LABELS_MAX || bytes > LABEL_BYTES_MAX {
             let problem = format!(
                 "has {count} labels of {bytes} bytes; use at most {LABELS_MAX} labels of {LABEL_BYTES_MAX} bytes in total"

@@ -8,10 +8,8 @@ use consensus_api::{
 
 /// Returns the identity of node 1.
 pub(crate) fn identity() -> Identity {
-    let (cluster, engine) = (
-        ClusterName::new("x").expect("a valid name"),
-        EngineName("x"),
-    );
+    let cluster = ClusterName::new("x").expect("a valid name");
+    let engine = EngineName("x");
     Identity {
         cluster,
         node: NodeId(1),

@@ -79,7 +79,8 @@ impl SnapshotHeader {
 
     /// Reads a header in any known format.
     pub fn read_from(from: &mut dyn Read) -> Result<Self, Failure> {
-        let (mut format, mut time) = ([0; 8], [0; 8]);
+        let mut format = [0; 8];
+        let mut time = [0; 8];
         from.read_exact(&mut format)?;
         from.read_exact(&mut time)?;
         let header = Self::new(LogTime(u64::from_le_bytes(time)), ClusterVersion::default());
@@ -124,7 +125,8 @@ impl SnapshotHeader {
     fn read_agreement(self, from: &mut dyn Read) -> Result<Self, Failure> {
         let mut len = [0; 4];
         from.read_exact(&mut len)?;
-        let (len, mut agreed) = (u32::from_le_bytes(len), Vec::new());
+        let len = u32::from_le_bytes(len);
+        let mut agreed = Vec::new();
         from.take(len.into()).read_to_end(&mut agreed)?;
         let cut_short = |_| Failure("the agreed version in the snapshot is cut short".to_owned());
         let mut agreed = Bytes::from(agreed);

@@ -154,7 +154,8 @@ impl Status {
         {
             return Some(refusal.to_string());
         }
-        let (members, node) = (&self.membership, self.node);
+        let members = &self.membership;
+        let node = self.node;
         if !members.contains(node) {
             return Some(format!(
                 "node {node} waits to be added to a cluster; add it on a member of that cluster"

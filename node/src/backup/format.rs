@@ -176,7 +176,8 @@ impl<R: AsyncRead + Unpin> CheckedReader<R> {
             return Err(BackupError::NotABackup);
         }
         let mut preamble = from.check(preamble, PREAMBLE_BYTES)?.slice(magic.len()..);
-        let (found, len) = (preamble.get_u32_le(), preamble.get_u32_le() as usize);
+        let found = preamble.get_u32_le();
+        let len = preamble.get_u32_le() as usize;
         if found != version {
             return Err(BackupError::Version {
                 found,
@@ -283,11 +284,14 @@ fn encode_description(info: &BackupInfo, commands: &PayloadSchema) -> Bytes {
 fn read_description(mut from: Bytes) -> Option<(BackupInfo, PayloadSchema)> {
     let from = &mut from;
     let mut number = || from.try_get_u64_le().ok();
-    let (index, log_time, taken_at) = (Index(number()?), LogTime(number()?), LogTime(number()?));
+    let index = Index(number()?);
+    let log_time = LogTime(number()?);
+    let taken_at = LogTime(number()?);
     let state_bytes = number()?;
     let version = ClusterVersion::decode(from).ok()?;
     let cluster = ClusterName::new(&take_text(from)?)?;
-    let (engine, service) = (take_text(from)?, take_text(from)?);
+    let engine = take_text(from)?;
+    let service = take_text(from)?;
     let membership = Membership::decode(&take_field(from)?).ok()?;
     let commands = PayloadSchema::decode(&take_field(from)?);
     let checksum = 0;

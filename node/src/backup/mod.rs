@@ -124,19 +124,21 @@ pub struct Utc(pub LogTime);
 impl fmt::Display for Utc {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let seconds = self.0.0 / 1000;
-        let (days, second) = (seconds / 86400, seconds % 86400);
+        let days = seconds / 86400;
+        let second = seconds % 86400;
         // The Gregorian calendar repeats every 400 years of 146097 days. Years begin in March here, so that a leap day comes last.
         let since = days + 719_468;
-        let (era, day) = (since / 146_097, since % 146_097);
+        let era = since / 146_097;
+        let day = since % 146_097;
         let year = (day - day / 1460 + day / 36524 - day / 146_096) / 365;
         let day = day - (365 * year + year / 4 - year / 100);
         let month = (5 * day + 2) / 153;
-        let (day, month) = (
-            day - (153 * month + 2) / 5 + 1,
-            if month < 10 { month + 3 } else { month - 9 },
-        );
+        let day = day - (153 * month + 2) / 5 + 1;
+        let month = if month < 10 { month + 3 } else { month - 9 };
         let year = era * 400 + year + u64::from(month <= 2);
-        let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+        let hour = second / 3600;
+        let minute = second / 60 % 60;
+        let second = second % 60;
         write!(
             f,
             "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z"

@@ -55,7 +55,8 @@ const BYTES: usize = 2 * CHUNK_BYTES + 5;
 #[test]
 fn backup_any_size_round_trips() {
     for bytes in [0, 1, CHUNK_BYTES - 1, CHUNK_BYTES, CHUNK_BYTES + 1, BYTES] {
-        let (mut info, state) = (info(bytes as u64), state(bytes, 1));
+        let mut info = info(bytes as u64);
+        let state = state(bytes, 1);
         let (file, checksum) = write(&info, &state);
         info.checksum = checksum;
         assert_eq!(read(&file).unwrap(), info);
@@ -122,7 +123,8 @@ fn read_truncated_or_extended_backup_fails() {
 
 #[test]
 fn read_chunk_from_other_position_or_backup_fails() {
-    let (info, state) = (info(BYTES as u64), state(BYTES, 1));
+    let info = info(BYTES as u64);
+    let state = state(BYTES, 1);
     let (file, _) = write(&info, &state);
     let (later, _) = write(
         &BackupInfo {

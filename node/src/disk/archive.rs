@@ -61,7 +61,8 @@ pub(super) struct Archive {
 impl Archive {
     /// Lists the files in `directory`, and computes their checksums. The archive begins with `prefix`.
     pub(super) fn of(directory: &Path, prefix: Vec<u8>) -> io::Result<Self> {
-        let (mut items, mut manifest) = (Vec::new(), Vec::new());
+        let mut items = Vec::new();
+        let mut manifest = Vec::new();
         list(directory, "", &mut items)?;
         for Item {
             path,
@@ -158,7 +159,8 @@ impl Archive {
 /// Appends the items below `directory`, sorted by path. `parent` is the directory's own path in the archive, with a final `/`.
 fn list(directory: &Path, parent: &str, items: &mut Vec<Item>) -> io::Result<()> {
     for name in names_in(directory)? {
-        let (source, path) = (directory.join(&name), format!("{parent}{name}"));
+        let source = directory.join(&name);
+        let path = format!("{parent}{name}");
         let metadata = fs::metadata(&source).map_err(io_error("read", &source))?;
         if metadata.is_dir() {
             items.push(Item {

@@ -66,7 +66,8 @@ impl<D: DiskStateMachine> OnDisk<D> {
     /// The error of [`DiskStateMachine::export`].
     #[doc(hidden)]
     pub fn export_with(&self, version: u32, records: Records) -> Result<ExportFn, Failure> {
-        let (export, store) = (Handle(self.store.clone()).export()?, self.store.clone());
+        let export = Handle(self.store.clone()).export()?;
+        let store = self.store.clone();
         Ok(Box::new(move |directory| {
             export(directory)?;
             store
@@ -244,7 +245,8 @@ impl<D: DiskStateMachine> Database<OnDisk<D>> for Handle<D> {
     }
 
     fn export(&self) -> Result<ExportFn, Failure> {
-        let (export, view) = (self.call(D::export)?, self.view());
+        let export = self.call(D::export)?;
+        let view = self.view();
         Ok(Box::new(move |directory| {
             export
                 .copy_to(directory)

@@ -93,8 +93,9 @@ impl DiskSnapshots {
     /// Copies the database.
     async fn export(&self) -> Result<OnPool<Exported>, StorageError> {
         let Context { root, pool, .. } = &self.context;
-        let (view, owned_root, owned_pool) =
-            ((self.take_view)().await, root.to_path_buf(), pool.clone());
+        let view = (self.take_view)().await;
+        let owned_root = root.to_path_buf();
+        let owned_pool = pool.clone();
         let copy = move || {
             let View {
                 mark,
@@ -125,7 +126,8 @@ impl DiskSnapshots {
 #[async_trait]
 impl SnapshotStorage for DiskSnapshots {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let (context, mark) = (self.context.clone(), mark.clone());
+        let context = self.context.clone();
+        let mark = mark.clone();
         Ok(Box::new(Receiver {
             context,
             mark,

@@ -105,7 +105,8 @@ impl<D: DiskStateMachine> Store<D> {
         from: &mut dyn Read,
         records: Records,
     ) -> Result<(), DiskError> {
-        let (root, mut magic) = (&self.files.root, Vec::new());
+        let root = &self.files.root;
+        let mut magic = Vec::new();
         from.take(MAGIC_BYTES as u64).read_to_end(&mut magic)?;
         let staged = if magic == CHECKPOINT_MAGIC {
             let received = directory::received(root, index);
@@ -190,7 +191,8 @@ impl<D: DiskStateMachine> Files<D> {
         }
         let mut copy = DigestingUnpacker(Digesting::new(()), Unpacker::new(&self.root)?);
         Archive::of(initial, Vec::new())?.write_from(MAGIC_BYTES as u64, &mut copy)?;
-        let (digest, staged) = (Some(copy.0.finish()), copy.1.finish()?);
+        let digest = Some(copy.0.finish());
+        let staged = copy.1.finish()?;
         match current {
             Some(current) if current.initial_digest == digest => Ok(current),
             replaced => {

@@ -53,7 +53,8 @@ impl Batcher {
         if !(self.follows_write && (self.is_log_async || wait.is_some())) {
             return false;
         }
-        let (requests, before) = (queued(), wait.map_or(0, |wait| wait.requests));
+        let requests = queued();
+        let before = wait.map_or(0, |wait| wait.requests);
         if (before + ADDED_MIN..REQUESTS_MAX).contains(&requests) {
             let now = now();
             let until = wait.map_or(now + self.delay_max, |wait| wait.until);
@@ -79,7 +80,8 @@ mod tests {
 
     /// Returns the size of the batch, if each pass of the runtime takes `pass` and adds the next number in `added`.
     fn batch_size(batcher: &mut Batcher, pass: Duration, added: &[usize]) -> usize {
-        let (mut requests, mut now) = (0, Time::ZERO);
+        let mut requests = 0;
+        let mut now = Time::ZERO;
         for added in added {
             (requests, now) = (requests + added, now + pass);
             if !batcher.should_wait(|| requests, || now) {

@@ -92,7 +92,8 @@ impl Deadlines {
 
     /// Returns a read for the worker that runs `read`, unless that has timed out before.
     pub(crate) fn share_with_worker(&mut self, read: ReadTicket) -> ReadTicket {
-        let (permit, take) = (read.permit.empty(), self.share_read(read));
+        let permit = read.permit.empty();
+        let take = self.share_read(read);
         let run = ReadFn::Applier(Box::new(move |applier| match (take(), applier) {
             (Some(read), Ok(applier)) => read.run(applier),
             (Some(read), Err(error)) => read.fail(error),

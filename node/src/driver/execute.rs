@@ -139,9 +139,11 @@ impl<E: Engine> Driver<E> {
     /// Sends the pending frames. Returns whether the transport rejected any frame, which is new input for the replica.
     pub(super) fn send(&mut self, now: Time) -> bool {
         let mut frames = std::mem::take(self.replica.frames());
-        let (mut blocked, mut refused) = (None, false);
+        let mut blocked = None;
+        let mut refused = false;
         for frame in frames.drain(..) {
-            let (lane, bytes) = (frame.lane, frame.frame.len());
+            let lane = frame.lane;
+            let bytes = frame.frame.len();
             // Once a forwarded proposal needs a retry, send no later proposal, so that they keep their order.
             let sent = match blocked.filter(|_| frame.forwards.is_some()) {
                 Some(error) => Err(error),

@@ -275,10 +275,8 @@ mod tests {
 
     #[test]
     fn load_without_wake_up_is_polled() {
-        let (handles, worker) = (
-            Budget::channel(0, None),
-            futures::channel::mpsc::unbounded(),
-        );
+        let handles = Budget::channel(0, None);
+        let worker = futures::channel::mpsc::unbounded();
         let mut inputs = Inputs::new(RequestReceiver::new(handles.2, handles.0), worker.1);
         let mut transport = LocalNetwork::new().transport(1);
         let mut has_events = |inputs: &mut Inputs| inputs.poll(true, Some(&mut transport), None);

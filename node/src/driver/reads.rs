@@ -77,10 +77,8 @@ fn take_view(applier: &AnyApplier, running: mpsc::WeakSender<()>) -> Result<View
     let database = applier
         .database()
         .ok_or_else(|| Failure("the state is not on disk".to_owned()))?;
-    let ((mark, prefix), export) = (
-        applier.snapshot_of(()).into_prefix()?,
-        catch_panic(|| database.export())?,
-    );
+    let (mark, prefix) = applier.snapshot_of(()).into_prefix()?;
+    let export = catch_panic(|| database.export())?;
     let export = Box::new(move |directory: &Path| {
         let _running = running
             .upgrade()
@@ -97,7 +95,8 @@ fn take_view(applier: &AnyApplier, running: mpsc::WeakSender<()>) -> Result<View
 impl<E: Engine> Driver<E> {
     /// Takes the reads that do not need the worker out of the replica's outputs. The remaining reads keep their deadlines.
     pub(super) fn route_reads(&mut self) {
-        let (applied, is_inline) = (self.replica.applied_index(), self.worker.is_inline());
+        let applied = self.replica.applied_index();
+        let is_inline = self.worker.is_inline();
         let reads = &mut self.replica.direct_outputs().reads;
         if is_inline
             && self.disk_reads.is_none()
@@ -109,10 +108,8 @@ impl<E: Engine> Driver<E> {
             match (&ticket.read, &self.disk_reads) {
                 (ReadFn::Barrier(_), _) => ticket.pass_barrier(applied),
                 (ReadFn::State(_), Some(disk)) => {
-                    let (take, held) = (
-                        self.deadlines.share_read(ticket),
-                        (disk.database.clone(), disk.running.clone()),
-                    );
+                    let take = self.deadlines.share_read(ticket);
+                    let held = (disk.database.clone(), disk.running.clone());
                     disk.pool.run(move || {
                         take()
                             .into_iter()

@@ -159,10 +159,8 @@ impl<E: Engine> Driver<E> {
 
     /// Returns a future that reads the end of the log.
     fn log_position(&self) -> BoxFuture<'static, Result<LogPosition, StorageError>> {
-        let (status, log) = (
-            self.replica.standing(),
-            (self.replica.identity().store, E::CAPABILITIES.holes),
-        );
+        let status = self.replica.standing();
+        let log = (self.replica.identity().store, E::CAPABILITIES.holes);
         LogPosition::read(
             log,
             (status.commit, status.last),

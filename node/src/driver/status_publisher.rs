@@ -202,7 +202,8 @@ impl StatusPublisher {
             .published
             .is_none_or(|before| before.details != published.details)
         {
-            let (upgrade, placement) = (replica.upgrade(), replica.leader_placement());
+            let upgrade = replica.upgrade();
+            let placement = replica.leader_placement();
             let engine_priority = replica.engine().priority();
             self.channel.details.send_replace(StatusDetails {
                 upgrade,
@@ -274,7 +275,9 @@ fn stopped_status(status: Status, cause: &str) -> Status {
         role
     };
     let leader = status.leader.filter(|leader| *leader != status.node);
-    let (peers, connections, stopped) = (Vec::new(), Vec::new(), Some(cause.into()));
+    let peers = Vec::new();
+    let connections = Vec::new();
+    let stopped = Some(cause.into());
     Status {
         role,
         leader,
@@ -335,10 +338,8 @@ fn log_role<E: Engine, P, R>(replica: &Replica<E, P, R>, now: Time, published: O
     let node = log_field(replica.identity().node);
     let generation = engine_status.generation;
     let commit = engine_status.commit.0;
-    let (role, starts) = (
-        engine_status.role.as_str(),
-        published.is_none().then_some(true),
-    );
+    let role = engine_status.role.as_str();
+    let starts = published.is_none().then_some(true);
     let led = published.filter(|published| {
         published.engine_status.role == Role::Leader && engine_status.role != Role::Leader
     });

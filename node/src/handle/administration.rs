@@ -78,7 +78,8 @@ impl<S: StateMachine, D> Node<S, D> {
     /// # Errors
     /// As for [`add_learner`](Self::add_learner).
     pub async fn force_remove(&self, node: impl Into<NodeId>) -> Result<(), Error> {
-        let (node, members) = (node.into(), self.members().await?);
+        let node = node.into();
+        let members = self.members().await?;
         if !members.contains(node) {
             return self.remove(node).await; // `remove` returns the error
         }

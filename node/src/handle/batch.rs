@@ -59,9 +59,11 @@ impl<S: StateMachine, D> Node<S, D> {
         commands: impl IntoIterator<Item = S::Command>,
     ) -> Result<(u32, Encoded), Error> {
         let refused = |reason: String| Error::Refused { reason };
-        let (mut count, mut version, mut body) = (0, 0, BytesMut::new());
-        let (command_bytes_max, batch_bytes_max) =
-            (self.command_bytes_max(), self.shared().batch_bytes_max);
+        let mut count = 0;
+        let mut version = 0;
+        let mut body = BytesMut::new();
+        let command_bytes_max = self.command_bytes_max();
+        let batch_bytes_max = self.shared().batch_bytes_max;
         let commands = commands.into_iter();
         let expected = commands.size_hint().0;
         for command in commands {

@@ -151,7 +151,8 @@ impl<S: StateMachine> Changes<S> {
     /// Waits for the next entries, and buffers their applied commands.
     async fn fill(&mut self) -> Result<(), ChangeError> {
         let first = self.unread.index;
-        let (node, expected) = (&self.node, self.cluster);
+        let node = &self.node;
+        let expected = self.cluster;
         let other_cluster =
             || expected.filter(|expected| node.cluster_id().is_some_and(|own| own != *expected));
         let is_ready = |status: &Status| {
@@ -205,8 +206,9 @@ impl<S: StateMachine> Changes<S> {
 
     /// Returns consecutive applied entries, beginning with the entry of `unread`. Returns no entries if the caller has to try again.
     async fn read_entries(&self) -> Result<Vec<Entry>, ChangeError> {
-        let (first, shared, (response, receiver)) =
-            (self.unread.index, self.node.shared(), oneshot::channel());
+        let first = self.unread.index;
+        let shared = self.node.shared();
+        let (response, receiver) = oneshot::channel();
         shared.send(Request::ReadLog { first, response })?;
         let Ok(reading) = receiver.await else {
             return Err(shared.wait_until_stopped().await.into());

@@ -26,16 +26,15 @@ impl<S: StateMachine, D> Node<S, D> {
         &self,
         marker: Marker,
     ) -> Result<impl Future<Output = Result<(Index, u128), Error>>, Error> {
-        let (shared, (sender, mut views)) = (self.shared(), mpsc::unbounded_channel());
+        let shared = self.shared();
+        let (sender, mut views) = mpsc::unbounded_channel();
         let on_view: Arc<OnView> = Arc::new(move |view| drop(sender.send(view)));
         let weak = Arc::downgrade(&on_view);
         self.on_applier(move |applier| applier.expect_marker(marker, weak))
             .await?;
         Ok(async move {
-            let (stopped, timeout) = (
-                pin!(shared.wait_until_stopped()),
-                pin!(shared.sleep(MARKER_TIMEOUT)),
-            );
+            let stopped = pin!(shared.wait_until_stopped());
+            let timeout = pin!(shared.sleep(MARKER_TIMEOUT));
             let view = match select(pin!(views.recv()), select(stopped, timeout)).await {
                 Either::Left((Some(view), _)) => view,
                 Either::Right((Either::Left((stopped, _)), _)) => return Err(stopped),

@@ -236,7 +236,9 @@ impl<S: StateMachine, D> Node<S, D> {
         if let Ok(Encoded { bytes, version }) = &command
             && !self.shared.is_agreed(*version)
         {
-            let (shared, bytes, version) = (self.shared.clone(), bytes.clone(), *version);
+            let shared = self.shared.clone();
+            let bytes = bytes.clone();
+            let version = *version;
             let slow_path = async move {
                 shared.wait_until_agreed(version).await?;
                 let cost = shared.cost_of(bytes.len());
@@ -432,7 +434,8 @@ impl<S: StateMachine, D> Node<S, D> {
     }
 
     fn check_size(&self, command: Bytes) -> Result<Bytes, Error> {
-        let (bytes, bytes_max) = (command.len(), self.shared.command_bytes_max);
+        let bytes = command.len();
+        let bytes_max = self.shared.command_bytes_max;
         if bytes > bytes_max {
             return Err(Error::TooLarge { bytes, bytes_max });
         }

@@ -121,7 +121,8 @@ impl<S: StateMachine, D> Node<S, D> {
         deadline: Time,
         evaluate: impl FnOnce() -> A + Send + 'static,
     ) -> Result<A, Error> {
-        let (shared, waiting) = (self.shared(), Arc::new(Mutex::new(Some(evaluate))));
+        let shared = self.shared();
+        let waiting = Arc::new(Mutex::new(Some(evaluate)));
         // The queued job has only a weak reference, so the view is freed as soon as the caller stops waiting.
         let job = Arc::downgrade(&waiting);
         let take = move || job.upgrade().and_then(|waiting| lock(&waiting).take());

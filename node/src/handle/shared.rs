@@ -136,7 +136,8 @@ impl NodeShared {
     /// Waits for `duration` on the node's clock.
     pub(crate) async fn sleep(&self, duration: Duration) {
         if !duration.is_zero() {
-            let (deadline, mut timer) = (self.clock.now() + duration, self.clock.timer());
+            let deadline = self.clock.now() + duration;
+            let mut timer = self.clock.timer();
             poll_fn(|cx| timer.poll_until(cx, deadline)).await;
         }
     }
@@ -149,7 +150,8 @@ impl NodeShared {
 
     /// Waits until the members have agreed on version `machine` of the state machine. Fails if no agreement is expected soon.
     pub(crate) async fn wait_until_agreed(&self, machine: u32) -> Result<(), Error> {
-        let (mut status, mut allowed) = (self.status.watch(), None);
+        let mut status = self.status.watch();
+        let mut allowed = None;
         let is_decided = |status: &Status| {
             allowed = self.status.upgrade(|upgrade| upgrade.allows(machine));
             allowed.is_some() || status.stopped.is_some()

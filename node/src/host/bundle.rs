@@ -129,10 +129,8 @@ mod tests {
     use super::*;
 
     fn item() -> impl Strategy<Value = Item> {
-        let (bytes, group) = (
-            || vec(any::<u8>(), 0..40).prop_map(Bytes::from),
-            || any::<u32>().prop_map(GroupId),
-        );
+        let bytes = || vec(any::<u8>(), 0..40).prop_map(Bytes::from);
+        let group = || any::<u32>().prop_map(GroupId);
         let record = (any::<[u64; 3]>(), any::<u32>(), bytes()).prop_map(
             |([round, node, commit], program, heartbeat)| QuiescenceRecord {
                 generation: Generation::new(round, NodeId(node)),

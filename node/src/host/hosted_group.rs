@@ -64,8 +64,10 @@ impl HostedGroup {
         registration: GroupRegistration,
         replica: &mut Replica<E, P, R>,
     ) -> Self {
-        let (shared, group) = (&registration.transport.shared, registration.transport.group);
-        let (me, members) = (shared.settings.node, replica.engine().membership());
+        let shared = &registration.transport.shared;
+        let group = registration.transport.group;
+        let me = shared.settings.node;
+        let members = replica.engine().membership();
         // The first candidate rotates with the group ID, so that each host leads about the same number of groups.
         let first = members
             .voters()
@@ -88,7 +90,8 @@ impl HostedGroup {
         }
         shared.counts.running.fetch_add(1, Relaxed);
         registration.transport.mailbox.notify(Notices::CHECK);
-        let (active_at, wake_at) = (shared.clock.now(), Time::MAX);
+        let active_at = shared.clock.now();
+        let wake_at = Time::MAX;
         Self {
             registration,
             active_at,

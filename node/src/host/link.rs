@@ -125,7 +125,8 @@ struct RecordSet {
 impl RecordSet {
     /// Adds or replaces a record. Returns whether the digest has changed.
     fn insert(&mut self, group: GroupId, record: QuiescenceRecord) -> bool {
-        let (before, hash) = (self.digest, hash(group, &record));
+        let before = self.digest;
+        let hash = hash(group, &record);
         self.remove(group);
         self.groups.insert(group, record);
         self.digest = self.digest.wrapping_add(hash);

@@ -86,7 +86,8 @@ impl Mailbox {
     /// Queues a transport event, unless the limits are exceeded. Drops connection events for a quiescent replica, which has nothing in
     /// flight. `all_bytes` counts the bytes in all mailboxes of the host.
     pub(crate) fn deliver(&self, mut arrival: TransportEvent, all_bytes: &AtomicUsize) {
-        let (mut state, bytes) = (lock(&self.state), cost(&arrival));
+        let mut state = lock(&self.state);
+        let bytes = cost(&arrival);
         let has_capacity =
             state.bytes < BYTES_MAX && all_bytes.load(Ordering::Relaxed) < ALL_BYTES_MAX;
         let is_needed = state.quiescent.is_none()

@@ -203,7 +203,8 @@ impl<D, E> Host<D, E> {
     /// [`Error::Refused`] for group 0, whose log is deleted only with the storage, and for the number of a channel. [`Error::Stopped`] if
     /// the host has stopped. [`Error::OutcomeUnknown`] if the storage fails meanwhile.
     pub async fn remove(&self, group: impl Into<GroupId>) -> Result<(), Error> {
-        let (group, shared) = (group.into(), self.shared());
+        let group = group.into();
+        let shared = self.shared();
         if group == GroupId::ZERO {
             return Err(Error::Refused {
                 reason: "the log of group 0 is removed only with the host's storage".to_owned(),

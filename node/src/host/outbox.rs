@@ -172,7 +172,8 @@ mod tests {
 
     #[test]
     fn flush_after_full_transport_keeps_order_and_size_limit() {
-        let (mut outbox, mut bundles) = (Outbox::new(10_000), Vec::new());
+        let mut outbox = Outbox::new(10_000);
+        let mut bundles = Vec::new();
         let frame = |bytes: usize| Frame {
             head: "head".into(),
             body: vec![7; bytes].into(),

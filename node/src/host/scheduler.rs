@@ -288,7 +288,8 @@ impl Worker {
 
     /// Runs a round, and then registers `waker` for the next replica that becomes ready. Returns whether any replica is ready already.
     fn round(&mut self, waker: &Waker) -> bool {
-        let (scheduler, slots) = (&*self.scheduler, &self.scheduler.slots);
+        let scheduler = &*self.scheduler;
+        let slots = &self.scheduler.slots;
         let outer = AFTER_ROUND.replace(Some(Vec::new()));
         scheduler.serve(self.number);
         let is_ready = |number: &usize| !lock(&slots[*number].queue).is_empty();

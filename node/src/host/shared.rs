@@ -112,10 +112,8 @@ impl Peers {
     pub(crate) fn for_sending(&mut self, node: NodeId) -> &mut Peer {
         self.waker.take().into_iter().for_each(Waker::wake);
         self.by_node.entry(node).or_insert_with(|| {
-            let (mut outbox, mut link) = (
-                Outbox::new(self.settings.frame_bytes_max),
-                Link::new(self.random.roll()),
-            );
+            let mut outbox = Outbox::new(self.settings.frame_bytes_max);
+            let mut link = Link::new(self.random.roll());
             if self.settings.quiesce_after.is_some() {
                 outbox.signal(&link.next_heartbeat());
             }

@@ -56,7 +56,8 @@ impl Task {
 
     /// Runs the host until it ends, and then closes its transport and its storage. A panic stops all groups.
     pub(crate) async fn run(mut self) {
-        let (state, shared) = (self.state.clone(), self.state.shared.clone());
+        let state = self.state.clone();
+        let shared = self.state.shared.clone();
         // The replicas of a round share their bundles and their sync.
         let waker = after_round(poll_fn(|cx| Poll::Ready(cx.waker().clone())).await);
         let polls = poll_fn(|_| self.poll(&mut Context::from_waker(&waker)));
@@ -119,11 +120,10 @@ impl Task {
         if self.arrivals.is_empty() {
             return;
         }
-        let (state, mut arrivals) = (self.state.clone(), std::mem::take(&mut self.arrivals));
-        let (mailboxes, bytes) = (
-            lock(&state.shared.mailboxes),
-            &state.shared.counts.queued_bytes,
-        );
+        let state = self.state.clone();
+        let mut arrivals = std::mem::take(&mut self.arrivals);
+        let mailboxes = lock(&state.shared.mailboxes);
+        let bytes = &state.shared.counts.queued_bytes;
         let group_zero = mailboxes.get(&GroupId::ZERO);
         for arrival in arrivals.drain(..) {
             match &arrival {
@@ -165,10 +165,8 @@ impl Task {
     /// quiescence records are confirmed.
     fn report_connection(&self, node: NodeId, arrival: &TransportEvent, mailboxes: &Mailboxes) {
         let shared = &self.state.shared;
-        let (mut peers, is_lost) = (
-            lock(&shared.peers),
-            matches!(arrival, TransportEvent::Unreachable(_)),
-        );
+        let mut peers = lock(&shared.peers);
+        let is_lost = matches!(arrival, TransportEvent::Unreachable(_));
         let has_host_heartbeats = shared.settings.quiesce_after.is_some();
         if peers.link(node).is_none() {
             return;
@@ -204,7 +202,8 @@ impl Task {
     /// Delivers the frames of a bundle to their groups, and handles its signals.
     fn unbundle(&mut self, now: Time, from: NodeId, bundle: Frame, mailboxes: &Mailboxes) {
         let state = self.state.clone();
-        let (shared, mut echoes) = (&state.shared, self.echoes_heartbeats(from));
+        let shared = &state.shared;
+        let mut echoes = self.echoes_heartbeats(from);
         echoes |= mutated("host/quiesces-without-host-heartbeats");
         for item in Items::of(bundle) {
             match item {
@@ -281,7 +280,8 @@ impl Task {
     /// heartbeats may be waiting in the transport.
     fn send_heartbeats(&mut self, now: Time, has_backlog: bool) {
         let state = self.state.clone();
-        let (shared, timing) = (&state.shared, state.shared.settings.timing);
+        let shared = &state.shared;
+        let timing = state.shared.settings.timing;
         self.heartbeat_at = now + timing.heartbeat;
         shared.pools.machines.add_thread_if_stuck();
         let mailboxes = lock(&shared.mailboxes);
@@ -336,7 +336,8 @@ impl Task {
 
     /// Lets the storage write the submitted batches, and asks the groups that block its compaction to take a snapshot.
     fn drive_storage(&mut self, cx: &mut Context<'_>) {
-        let (state, mut overdue) = (self.state.clone(), Vec::new());
+        let state = self.state.clone();
+        let mut overdue = Vec::new();
         let result = lock(&state.storage)
             .as_mut()
             .map(|storage| storage.poll_work(cx, &mut overdue));

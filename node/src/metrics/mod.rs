@@ -166,10 +166,8 @@ impl Metrics {
 
     /// Sets the gauges, and counts elections and leader changes.
     pub(crate) fn set_gauges(&mut self, gauges: &Gauges) {
-        let (is_candidate, leader) = (
-            gauges.engine_status.role == Role::Candidate,
-            gauges.engine_status.leader,
-        );
+        let is_candidate = gauges.engine_status.role == Role::Candidate;
+        let leader = gauges.engine_status.leader;
         if is_candidate && !self.is_candidate {
             self.add(Series::Elections, 1);
         }

@@ -63,7 +63,8 @@ impl<E: Engine> Parts<E> {
             ..
         } = self;
         set_command_schema(&mut replica, service, group_setup.as_ref(), &config);
-        let (identity, origin) = (replica.identity().clone(), replica.shared_origin());
+        let identity = replica.identity().clone();
+        let origin = replica.shared_origin();
         let group_transport = group_setup
             .as_ref()
             .map(|group_setup| &group_setup.registration.transport);
@@ -102,7 +103,8 @@ impl<E: Engine> Parts<E> {
             database_error: database.map(|database| database.last_error()),
         };
         replica.log_time_passes(clock.now(), applier.log_time());
-        let (node, labels) = (identity.node, config.labels.clone());
+        let node = identity.node;
+        let labels = config.labels.clone();
         let setup = WorkerSetup {
             applier,
             snapshots,
@@ -128,11 +130,10 @@ impl<E: Engine> Parts<E> {
             metrics: Metrics::new(&identity, group),
         };
         let driver = Box::new(Driver::new(parts, worker, feedback));
-        let (state, driver) = (Region::of(&*driver), driver.run().in_current_span());
-        let (group, sender) = (
-            group.unwrap_or(GroupId::ZERO),
-            RequestSender { requests, budget },
-        );
+        let state = Region::of(&*driver);
+        let driver = driver.run().in_current_span();
+        let group = group.unwrap_or(GroupId::ZERO);
+        let sender = RequestSender { requests, budget };
         match scheduler {
             Some(scheduler) => scheduler.spawn(group, Box::pin(driver), state),
             None => drop(runtime.spawn(driver)),

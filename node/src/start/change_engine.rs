@@ -29,7 +29,8 @@ pub async fn change_engine<Old: Engine, New: Engine>(
     let cluster = ClusterName::new(cluster).ok_or(StartError::ClusterName {
         name: cluster.to_owned(),
     })?;
-    let ((old_node, old), (node, new)) = (old, new);
+    let (old_node, old) = old;
+    let (node, new) = new;
     let moved =
         run_on_thread(move || block_on(copy::<Old, New>(cluster, old_node, old, node, new))).await;
     moved.map_err(|failure| refuse(node, failure.0))?
@@ -107,7 +108,8 @@ pub(crate) async fn begin_after_snapshot(
     new: &mut impl LogStorage,
     mark: SnapshotMark,
 ) -> Result<Index, StartError> {
-    let (upto, generation) = (mark.index, mark.generation);
+    let upto = mark.index;
+    let generation = mark.generation;
     let batch: Batch = [Op::SnapshotMark(mark), Op::Compact { upto, generation }]
         .into_iter()
         .collect();
@@ -147,7 +149,8 @@ fn members_without_stores(mark: &SnapshotMark) -> Option<Membership> {
 
 /// Returns the identity of a node whose log is not open yet.
 pub(crate) fn identity(cluster: &ClusterName, node: NodeId, engine: EngineName) -> Identity {
-    let (store, incarnation) = (StoreId::default(), Incarnation::default());
+    let store = StoreId::default();
+    let incarnation = Incarnation::default();
     Identity {
         cluster: cluster.clone(),
         node,

@@ -92,7 +92,8 @@ impl DamagedSnapshot {
         applier: &AnyApplier,
         has_peers: bool,
     ) -> Result<(), StartError> {
-        let (node, cause) = (self.node, &self.cause);
+        let node = self.node;
+        let cause = &self.cause;
         let refuse = |reason: &str| {
             let problem = format!(
                 "{cause}; {reason}. Nothing was changed; put back an intact copy of the file, or restore a backup into an empty directory"

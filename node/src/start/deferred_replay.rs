@@ -62,7 +62,8 @@ impl Header {
                 snapshot: None,
             });
         }
-        let (len, index) = (field.try_get_u64_le()?, Index(field.try_get_u64_le()?));
+        let len = field.try_get_u64_le()?;
+        let index = Index(field.try_get_u64_le()?);
         let generation = Generation::decode(&mut field)?;
         let mark = SnapshotMark {
             index,
@@ -86,7 +87,8 @@ pub(super) fn write_entries(entries: &[Entry], out: &mut dyn Write) -> io::Resul
 }
 
 fn read_entries(from: &mut dyn Read) -> io::Result<Vec<Entry>> {
-    let (mut records, mut entries) = (read_field(from)?, Vec::new());
+    let mut records = read_field(from)?;
+    let mut entries = Vec::new();
     while !records.is_empty() {
         entries.push(record::decode(&mut records).map_err(io::Error::other)?);
     }
@@ -99,7 +101,8 @@ fn write_field(bytes: &[u8], out: &mut dyn Write) -> io::Result<()> {
 }
 
 fn read_field(from: &mut dyn Read) -> io::Result<Bytes> {
-    let (mut len, mut bytes) = ([0; 8], Vec::new());
+    let mut len = [0; 8];
+    let mut bytes = Vec::new();
     from.read_exact(&mut len)?;
     let len = u64::from_le_bytes(len);
     let is_complete = from.take(len).read_to_end(&mut bytes)? as u64 == len;

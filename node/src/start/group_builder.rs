@@ -147,7 +147,8 @@ impl<S: StateMachine, D, E> GroupBuilder<S, D, E> {
             replacement_log,
             lineage,
         } = self;
-        let (inner, node) = (&host.inner, host.id());
+        let inner = &host.inner;
+        let node = host.id();
         let shared = &inner.state.shared;
         if config.timing() != shared.settings.timing {
             let problem = "or an election timeout differs from the host's; all groups share the host heartbeats, so use the same values here and in `group_config`";

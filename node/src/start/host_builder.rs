@@ -42,7 +42,8 @@ impl<D> Host<D, D> {
         cluster: impl Into<String>,
         node: impl Into<NodeId>,
     ) -> HostBuilder<D, D, NoStorage, NoTransport> {
-        let (config, group_config) = (HostConfig::default(), NodeConfig::default());
+        let config = HostConfig::default();
+        let group_config = NodeConfig::default();
         let setup = HostSetup {
             cluster: cluster.into(),
             node: node.into(),
@@ -189,7 +190,8 @@ fn start(
         simulation_seed,
     } = setup;
     let runtime = Handle::try_current().map_err(|_| StartError::NoRuntime)?;
-    let (options, frame_bytes_max) = (&group_config, transport.frame_bytes_max());
+    let options = &group_config;
+    let frame_bytes_max = transport.frame_bytes_max();
     config.check()?;
     options.check_with_transport(frame_bytes_max.saturating_sub(OVERHEAD_BYTES))?;
     let cluster = ClusterName::new(&cluster).ok_or(StartError::ClusterName { name: cluster })?;

@@ -134,10 +134,8 @@ pub(super) fn launch<E: Engine>(
     let simulated = group_setup
         .as_ref()
         .and_then(|group_setup| group_setup.simulation_seed);
-    let (incarnation, seed) = (
-        Incarnation(simulated.map_or_else(random_u64, Ok)?),
-        config.seed.map_or_else(random_u64, Ok)?,
-    );
+    let incarnation = Incarnation(simulated.map_or_else(random_u64, Ok)?);
+    let seed = config.seed.map_or_else(random_u64, Ok)?;
     let clock: Arc<dyn Clock> = clock.unwrap_or_else(|| Arc::new(SystemClock::new()));
     let mut identity = Identity {
         cluster,

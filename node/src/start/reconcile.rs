@@ -62,11 +62,9 @@ impl Reconciliation {
         replica: &mut Replica<E, P, R>,
         applier: &AnyApplier,
     ) -> Result<(), StartError> {
-        let (node, applied, last) = (
-            replica.identity().node,
-            applier.applied(),
-            replica.standing().last,
-        );
+        let node = replica.identity().node;
+        let applied = applier.applied();
+        let last = replica.standing().last;
         let members = replica.engine().membership();
         let has_peers = !members.members().eq([node]);
         // A node gets its vote back only after its state has caught up, so the log of a voter is never behind the database.

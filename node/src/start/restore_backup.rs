@@ -91,7 +91,8 @@ impl OpenBackup {
         if self.info().cluster.as_str() == cluster {
             return Ok(());
         }
-        let (found, expected) = (self.info().cluster.to_string(), cluster.to_owned());
+        let found = self.info().cluster.to_string();
+        let expected = cluster.to_owned();
         let remedy = "use a backup of the expected cluster, or name the cluster of this backup";
         Err(BackupError::Foreign {
             what: "cluster",
@@ -197,10 +198,8 @@ fn check_new_cluster(
     new_cluster: &NewCluster,
     node: NodeId,
 ) -> Result<(ClusterName, Membership), BackupError> {
-    let (members, name) = (
-        check_members(node, &new_cluster.members)?,
-        cluster_name(&new_cluster.name)?,
-    );
+    let members = check_members(node, &new_cluster.members)?;
+    let name = cluster_name(&new_cluster.name)?;
     if name == *old {
         let problem = "the new cluster needs another name than the old one: its members use the name to reject the old members";
         return Err(refuse(node, problem.to_owned()).into());
@@ -212,7 +211,8 @@ fn check_new_cluster(
 fn check<S: StateMachine>(backup: &Source, applier: &Applier<S>) -> Result<(), BackupError> {
     let info = &backup.info;
     if S::Command::form().reads(&backup.commands) == Reads::Nothing {
-        let (found, expected) = (info.service.clone(), type_name::<S>().to_owned());
+        let found = info.service.clone();
+        let expected = type_name::<S>().to_owned();
         let remedy =
             "its commands have another schema, so restore it with the program that wrote it";
         return Err(BackupError::Foreign {

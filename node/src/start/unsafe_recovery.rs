@@ -150,7 +150,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
             None => first_membership.clone(),
         };
         let committed = summary.watermark.min(last).max(covered);
-        let (store, engine) = (recovered.store, PhantomData);
+        let store = recovered.store;
+        let engine = PhantomData;
         Ok(Self {
             log,
             cluster: name,
@@ -232,7 +233,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         machine: S,
     ) -> Result<S, StartError> {
         let (name, mark) = self.first_mark(new_cluster, node, loss_accepted_of)?;
-        let (engine, survivor_log) = (self.kind.name, self.survivor_log());
+        let engine = self.kind.name;
+        let survivor_log = self.survivor_log();
         let bootstrap = move || {
             block_on(attach_empty(&name, node, engine, &mut new))?;
             let (machine, mark) = survivor_log.replay(machine, &*new.snapshots(), &mark)?;
@@ -259,7 +261,8 @@ impl<E: 'static, L: LogStorage> UnsafeRecovery<E, L> {
         loss_accepted_of: StoreId,
     ) -> Result<(), StartError> {
         let (name, mark) = self.first_mark(new_cluster, node, loss_accepted_of)?;
-        let (engine, survivor_log) = (self.kind.name, self.survivor_log());
+        let engine = self.kind.name;
+        let survivor_log = self.survivor_log();
         let bootstrap = move || {
             block_on(attach_empty(&name, node, engine, &mut new))?;
             let (_owner, owned) = watch::channel(());

@@ -42,10 +42,8 @@ pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
 
 /// Blocks the thread like [`block_on`], but returns `None` after `timeout`.
 pub(crate) fn block_on_timeout<F: Future>(future: F, timeout: Duration) -> Option<F::Output> {
-    let (began, waker) = (
-        Instant::now(),
-        Waker::from(Arc::new(Unpark(thread::current()))),
-    );
+    let began = Instant::now();
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
     let mut future = pin!(future);
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {

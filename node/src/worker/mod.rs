@@ -114,7 +114,9 @@ impl Worker {
             labels,
         } = setup;
         let (owner_sender, owner) = watch::channel(());
-        let (version, writing, failed) = (applier.cluster_version(), None, false);
+        let version = applier.cluster_version();
+        let writing = None;
+        let failed = false;
         let mut worker = Self {
             applier,
             snapshots,
@@ -238,7 +240,8 @@ impl Worker {
         &mut self,
         works: impl Iterator<Item = ApplyWork<ProposalTicket>>,
     ) -> Result<(), Failure> {
-        let (mut entries, mut responders) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut responders = Vec::new();
         for work in works {
             match work {
                 // After a restart, the database already has the first entries.
@@ -339,8 +342,10 @@ impl Worker {
 
     /// Writes a snapshot on another thread.
     fn write_in_background(&mut self, point: PointInTime<impl Snapshot>) {
-        let (snapshots, feedback) = (self.snapshots.clone(), self.feedback.clone());
-        let (runtime, owner) = (self.runtime.clone(), self.owner.clone());
+        let snapshots = self.snapshots.clone();
+        let feedback = self.feedback.clone();
+        let runtime = self.runtime.clone();
+        let owner = self.owner.clone();
         let (written_sender, writing) = oneshot::channel::<()>();
         let span = Span::current();
         let write = move || {

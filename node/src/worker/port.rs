@@ -209,7 +209,8 @@ impl WorkerPort {
 
     /// Moves the worker to a new dedicated thread. Returns the worker with the error if the thread cannot be spawned.
     fn move_to_thread(&mut self, worker: Box<Worker>) -> Result<(), (io::Error, Box<Worker>)> {
-        let ((work, works), (return_to, returned)) = (mpsc::channel(), oneshot::channel());
+        let (work, works) = mpsc::channel();
+        let (return_to, returned) = oneshot::channel();
         let (sender, receiver) = mpsc::sync_channel(1);
         let span = Span::current();
         let run = move || {
@@ -237,7 +238,8 @@ impl WorkerPort {
     /// Waits until the worker has finished its work. Returns the worker if it is still alive, because dropping its state may be slow.
     pub(crate) async fn end(mut self) -> Option<Box<Worker>> {
         while let Executor::Pool { returned, waiting } = &mut self.executor {
-            let (worker, works) = (returned.await.ok()?, mem::take(waiting));
+            let worker = returned.await.ok()?;
+            let works = mem::take(waiting);
             self.executor = match &self.threads {
                 Threads::Shared(pools) if !works.is_empty() => run_on_pool(pools, worker, works),
                 _ => Executor::Inline(worker),
@@ -272,7 +274,8 @@ impl WorkerPort {
 fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Executor {
     let (return_to, returned) = oneshot::channel();
     pools.machines.run(move || {
-        let (reports, mut feedback) = (worker.feedback.clone(), Vec::new());
+        let reports = worker.feedback.clone();
+        let mut feedback = Vec::new();
         let result = caught(|| worker.execute_all(works.into_iter(), &mut feedback));
         // Return the worker before reporting, and always report. A report wakes the driver, which then takes the worker back.
         feedback.push(result.map_or_else(panicked, |()| worker.progress()));
@@ -289,8 +292,9 @@ fn run_on_pool(pools: &Pools, mut worker: Box<Worker>, works: Vec<Work>) -> Exec
 
 /// The main loop of a dedicated thread. Runs work until the worker's placement is inline, or the node has ended.
 fn run(mut worker: Box<Worker>, works: mpsc::Receiver<Work>, return_to: oneshot::Sender<Returned>) {
-    let (reports, runtime, mut feedback) =
-        (worker.feedback.clone(), worker.runtime.clone(), Vec::new());
+    let reports = worker.feedback.clone();
+    let runtime = worker.runtime.clone();
+    let mut feedback = Vec::new();
     let _guard = runtime.enter();
     // The node may have stopped meanwhile.
     let report = |feedback: &mut Vec<_>| {

@@ -65,7 +65,8 @@ impl ChosenState<'_> {
             self.log.compacted() <= after.log.compacted(),
             "compacted entries stay compacted",
         );
-        let (seen, seen_after) = (self.acceptor.round_seen(), after.acceptor.round_seen());
+        let seen = self.acceptor.round_seen();
+        let seen_after = after.acceptor.round_seen();
         invariants.hold(
             seen <= seen_after,
             "rounds that were seen are not forgotten",

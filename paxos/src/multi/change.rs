@@ -44,7 +44,8 @@ impl MultiPaxos {
         let leader = self
             .admit_change(&target)
             .map(|()| self.acceptor.promised());
-        let (request, at) = ((proposal, target), (self.timers.now, self.commit));
+        let request = (proposal, target);
+        let at = (self.timers.now, self.commit);
         let newest = self.configurations.newest();
         if let Some(with_learners) = self.change.on_request(request, leader, newest, at, effects) {
             self.propose_membership(proposal, with_learners);
@@ -118,7 +119,8 @@ impl MultiPaxos {
     /// Proposes the queued membership if all slots below the next slot are chosen. The new voters take over one window later, because a
     /// proposer that does not know this membership cannot propose that far.
     fn place_membership(&mut self, effects: &mut Effects<Message>) {
-        let (commit, window) = (self.commit, self.window);
+        let commit = self.commit;
+        let window = self.window;
         let State::Proposing(leading) = &mut self.state else {
             return;
         };
@@ -130,7 +132,8 @@ impl MultiPaxos {
         let Some(waiting) = leading.membership.take() else {
             return;
         };
-        let ((proposal, membership), newest) = (*waiting, self.configurations.newest());
+        let (proposal, membership) = *waiting;
+        let newest = self.configurations.newest();
         let body = if membership.voters() == newest.voters() {
             membership.encode()
         } else {
@@ -150,8 +153,11 @@ impl MultiPaxos {
 
     /// Updates the leader's peers after the membership has changed, and requires promises from new voters.
     pub(super) fn refresh_peers(&mut self) {
-        let (members, voters) = (self.configurations.members(), self.configurations.voters());
-        let (node, commit, now) = (self.node, self.commit, self.timers.now);
+        let members = self.configurations.members();
+        let voters = self.configurations.voters();
+        let node = self.node;
+        let commit = self.commit;
+        let now = self.timers.now;
         let State::Proposing(leading) = &mut self.state else {
             return;
         };
@@ -223,7 +229,8 @@ impl MultiPaxos {
             return; // the common case
         }
         let late = self.find_late();
-        let (is_settled, current) = (self.is_settled(), (self.node, self.configurations.newest()));
+        let is_settled = self.is_settled();
+        let current = (self.node, self.configurations.newest());
         if !self.is_change_open()
             && let Some((proposal, next)) =
                 self.change.next_step(late, is_settled, current, effects)
@@ -275,10 +282,8 @@ impl MultiPaxos {
         if mutated("paxos/change-done-too-early") {
             return true;
         }
-        let (newest, effective_from) = (
-            self.configurations.newest(),
-            self.configurations.effective_from(),
-        );
+        let newest = self.configurations.newest();
+        let effective_from = self.configurations.effective_from();
         let has_persisted = |voter| {
             let reported = leading
                 .peer(voter)

@@ -44,7 +44,8 @@ impl Configurations {
         } else {
             newest.clone()
         };
-        let (has_vote, keeps_vote) = (in_force.is_voter(node), newest.is_voter(node));
+        let has_vote = in_force.is_voter(node);
+        let keeps_vote = newest.is_voter(node);
         Ok(Self {
             newest,
             effective_from,

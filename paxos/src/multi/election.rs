@@ -131,7 +131,8 @@ impl MultiPaxos {
         remote: QuorumConfig,
         effects: &mut Effects<Message>,
     ) -> bool {
-        let (local, newest) = (self.acceptor.quorum_config(), self.configurations.newest());
+        let local = self.acceptor.quorum_config();
+        let newest = self.configurations.newest();
         self.mismatched
             .check(from, remote, local, newest)
             .unwrap_or_else(|problem| {
@@ -197,7 +198,8 @@ impl MultiPaxos {
         let Some(ballot) = ballot else { return };
         self.promise(ballot, effects);
         self.timers.draw_election();
-        let (now, commit) = (self.timers.now, self.commit);
+        let now = self.timers.now;
+        let commit = self.commit;
         let leading = Leadership::new(
             self.node,
             ballot,

@@ -228,7 +228,8 @@ impl MultiPaxos {
         let mut acknowledged = false;
         for chunk in entries.chunk_by(|a, b| holds(a) == holds(b)) {
             if holds(&chunk[0]) {
-                let (first, last) = (chunk[0].index, chunk[chunk.len() - 1].index);
+                let first = chunk[0].index;
+                let last = chunk[chunk.len() - 1].index;
                 let body = Body::Accepted {
                     first,
                     last,

@@ -36,7 +36,8 @@ impl MultiPaxos {
 /// Panics if a member's state violates an invariant.
 pub(super) fn check(paxos: &MultiPaxos) -> u64 {
     let mut invariants = Invariants::default();
-    let (promised, commit) = (paxos.acceptor.promised(), paxos.commit);
+    let promised = paxos.acceptor.promised();
+    let commit = paxos.commit;
     paxos.chosen_state().check(&mut invariants);
     invariants.hold(
         paxos.watermark.durable() <= paxos.watermark.written(),
@@ -86,7 +87,9 @@ pub(super) fn check(paxos: &MultiPaxos) -> u64 {
 }
 
 fn check_leading(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Invariants) {
-    let (log, ballot, commit) = (&paxos.log, leading.ballot, paxos.commit);
+    let log = &paxos.log;
+    let ballot = leading.ballot;
+    let commit = paxos.commit;
     invariants.hold(
         ballot.node == paxos.node,
         "a proposer's ballot has its own id",
@@ -173,7 +176,8 @@ fn check_leading(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Inva
 }
 
 fn check_recovery(paxos: &MultiPaxos, leading: &Leadership, invariants: &mut Invariants) {
-    let (phase_one, mut bytes) = (&leading.phase_one, 0);
+    let phase_one = &leading.phase_one;
+    let mut bytes = 0;
     for value in phase_one.values() {
         bytes += value.record_len();
         invariants.hold(
@@ -294,10 +298,8 @@ fn check_configurations(one: &MultiPaxos, other: &MultiPaxos, invariants: &mut I
         return;
     }
     for slot in [one.commit.next(), one.commit.plus(one.window)] {
-        let (voters_of_one, voters_of_other) = (
-            one.configurations.at(slot).voters(),
-            other.configurations.at(slot).voters(),
-        );
+        let voters_of_one = one.configurations.at(slot).voters();
+        let voters_of_other = other.configurations.at(slot).voters();
         invariants.hold(
             voters_of_one == voters_of_other,
             "members with the same commit index know the same voters",

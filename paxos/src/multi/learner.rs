@@ -62,7 +62,8 @@ impl MultiPaxos {
         let (ballot, Some(barrier)) = (leading.ballot, leading.barrier()) else {
             return;
         };
-        let (log, known) = (&self.log, self.commit.min(barrier.prev()));
+        let log = &self.log;
+        let known = self.commit.min(barrier.prev());
         if leading.peers.iter().all(|peer| peer.commit >= known) {
             return; // the common case
         }

@@ -194,7 +194,8 @@ impl MultiPaxos {
         let State::Proposing(leading) = &mut self.state else {
             return;
         };
-        let (next, phase_one) = (leading.next, &mut leading.phase_one);
+        let next = leading.next;
+        let phase_one = &mut leading.phase_one;
         let known = known.max(next.prev()); // neither do slots in which this ballot has proposed
         let is_valid = is_well_formed(entries)
             && entries
@@ -231,7 +232,8 @@ impl MultiPaxos {
     /// Requests the missing parts of the reports, within the slot window and a budget in bytes. The part that the next slot depends on is
     /// exempt from the budget.
     pub(super) fn pull_reports(&mut self, effects: &mut Effects<Message>) {
-        let (commit, window) = (self.commit, self.window);
+        let commit = self.commit;
+        let window = self.window;
         let Self {
             state: State::Proposing(leading),
             acceptor,
@@ -240,7 +242,9 @@ impl MultiPaxos {
         else {
             return;
         };
-        let (ballot, after, next) = (leading.ballot, leading.after, leading.next);
+        let ballot = leading.ballot;
+        let after = leading.after;
+        let next = leading.next;
         if next <= leading.free_upto {
             return; // phase 1 has already covered the next slot
         }
@@ -329,7 +333,8 @@ impl MultiPaxos {
     #[cold]
     fn fill_open_slots(&mut self, effects: &mut Effects<Message>) {
         loop {
-            let (commit, quorums) = (self.commit, self.quorums);
+            let commit = self.commit;
+            let quorums = self.quorums;
             let State::Proposing(leading) = &mut self.state else {
                 return;
             };

@@ -9,7 +9,8 @@ use super::{Message, MultiPaxos, State};
 impl MultiPaxos {
     /// Accepts a client entry for the next free slot, or rejects it if this member is not a serving leader.
     pub(super) fn on_propose(&mut self, entry: Entry, effects: &mut Effects<Message>) {
-        let (proposal, ballot) = (entry.proposal, self.acceptor.promised());
+        let proposal = entry.proposal;
+        let ballot = self.acceptor.promised();
         let outcome = match &mut self.state {
             State::Proposing(leading)
                 if leading.barrier().is_some() && !self.transfer.is_in_progress() =>

@@ -221,7 +221,9 @@ impl MultiPaxos {
     /// Advances the commit index over the consecutive slots that a quorum has accepted at this ballot. Returns true if the index advanced
     /// but not to the end of the log. The caller then calls again, because the next slots may have a quorum of different voters.
     pub(super) fn advance_chosen(&mut self, effects: &mut Effects<Message>) -> bool {
-        let (node, commit, quorums) = (self.node, self.commit, self.quorums);
+        let node = self.node;
+        let commit = self.commit;
+        let quorums = self.quorums;
         let Self {
             state: State::Proposing(leading),
             configurations,
@@ -263,7 +265,8 @@ impl MultiPaxos {
         let State::Proposing(leading) = &mut self.state else {
             return;
         };
-        let (now, newest) = (self.timers.now, leading.reads.newest());
+        let now = self.timers.now;
+        let newest = leading.reads.newest();
         if leading.ballot == ballot
             && let Some(peer) = leading.peers.iter_mut().find(|peer| peer.id == from)
         {
@@ -379,7 +382,8 @@ impl MultiPaxos {
             leading.heartbeat = UnhashedTime(next);
             leading.peers.iter_mut().for_each(Peer::expect_response);
             leading.phase_one.ask_again();
-            let (now, timeout) = (self.timers.now, self.timers.timing.election_timeout_max);
+            let now = self.timers.now;
+            let timeout = self.timers.timing.election_timeout_max;
             // Keep removed members until the change is complete, so that they learn of its end.
             leading
                 .peers
@@ -429,7 +433,8 @@ impl MultiPaxos {
         if !self.has_promises() {
             return;
         }
-        let (now, lease) = (self.timers.now, self.lease);
+        let now = self.timers.now;
+        let lease = self.lease;
         let State::Proposing(leading) = &mut self.state else {
             return;
         };

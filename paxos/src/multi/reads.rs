@@ -41,7 +41,10 @@ impl MultiPaxos {
     /// Returns true if a phase 2 quorum has acknowledged a recent heartbeat round, and its grants are still valid. A leader that has started
     /// a transfer has no lease for the rest of its ballot, because its [`TakeOver`](super::Body::TakeOver) may arrive at any time.
     fn has_lease(&mut self) -> bool {
-        let (node, commit, quorums, now) = (self.node, self.commit, self.quorums, self.timers.now);
+        let node = self.node;
+        let commit = self.commit;
+        let quorums = self.quorums;
+        let now = self.timers.now;
         let mut has_transferred = self.transfer.began().is_some();
         has_transferred &= !mutated("paxos/lease-after-handing-over");
         let Self {
@@ -101,7 +104,9 @@ impl MultiPaxos {
 
     /// Completes the reads for which a quorum has confirmed the leadership.
     pub(super) fn complete_reads(&mut self, effects: &mut Effects<Message>) {
-        let (node, commit, quorums) = (self.node, self.commit, self.quorums);
+        let node = self.node;
+        let commit = self.commit;
+        let quorums = self.quorums;
         let Self {
             state: State::Proposing(leading),
             configurations,

@@ -20,10 +20,8 @@ impl MultiPaxos {
         effects: &mut Effects<Message>,
     ) {
         let request = TransferRequest::new(proposal, to);
-        let (target, now) = (
-            self.admit_transfer(request),
-            (self.timers.now, &self.timers.timing),
-        );
+        let target = self.admit_transfer(request);
+        let now = (self.timers.now, &self.timers.timing);
         self.transfer
             .on_request(request, self.acceptor.promised(), target, now, effects);
     }

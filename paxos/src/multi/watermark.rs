@@ -56,7 +56,8 @@ impl MultiPaxos {
     /// After a change of voters, the watermark is written at once, together with the promise, which forces a sync. After a power failure, the
     /// new voters must know what the old voters decided without contacting them.
     pub(super) fn write_watermark(&mut self, effects: &mut Effects<Message>) {
-        let (commit, written_commit) = (self.commit, self.watermark.written);
+        let commit = self.commit;
+        let written_commit = self.watermark.written;
         let effective_from = self.configurations.effective_from();
         let must_sync = written_commit < effective_from && effective_from <= commit;
         let is_due = self.log.is_watermark_due(commit, written_commit);

@@ -91,7 +91,8 @@ impl Journal {
                 cells.insert(key, cell);
             }
         }
-        let (next, compacted) = (summary.last().next(), summary.compacted);
+        let next = summary.last().next();
+        let compacted = summary.compacted;
         Ok((
             Self {
                 next,

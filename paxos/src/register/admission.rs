@@ -71,7 +71,8 @@ impl Admission {
                 _ => return Err(MessageError("the admission of this disk cannot be read")),
             },
         };
-        let (refused, warnings) = (BTreeMap::new(), Vec::new());
+        let refused = BTreeMap::new();
+        let warnings = Vec::new();
         Ok(Self {
             store,
             stage,
@@ -118,7 +119,8 @@ impl Admission {
 impl Registers {
     /// Returns the reason why this member cannot vote, with the remedy, or `None` if the member can vote.
     pub fn non_voting_reason(&self) -> Option<String> {
-        let (node, own_store) = (self.node, self.admission.store);
+        let node = self.node;
+        let own_store = self.admission.store;
         let missing = || {
             self.missing_members()
                 .iter()

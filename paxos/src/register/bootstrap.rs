@@ -57,10 +57,8 @@ impl Registers {
         effects: &mut Effects<Message>,
     ) {
         let is_own_store = known == self.admission.store || known == StoreId::default();
-        let (is_newer_rejoin, is_current_or_newer) = (
-            number > self.admission.rejoin_number,
-            number >= self.admission.rejoin_number,
-        );
+        let is_newer_rejoin = number > self.admission.rejoin_number;
+        let is_current_or_newer = number >= self.admission.rejoin_number;
         match &mut self.admission.stage {
             Stage::Discovering(_) if is_own_store => self.on_discovered(from, store, effects),
             Stage::Confirming(known_by) if is_own_store => {

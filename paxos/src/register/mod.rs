@@ -205,7 +205,8 @@ impl Registers {
             return;
         }
         let Message { key, ballot, body } = message;
-        let (number, own_store) = (ballot.round, self.admission.store);
+        let number = ballot.round;
+        let own_store = self.admission.store;
         match body {
             Body::Introduce => self.on_introduce(from, store, effects),
             Body::Return => self.on_rejoin(from, store, number, key, effects),

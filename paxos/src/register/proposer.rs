@@ -135,7 +135,8 @@ impl Registers {
             change,
         } = request;
         let expires = self.now + self.timeouts.deadline;
-        let (requests, due) = (Vec::new(), self.now);
+        let requests = Vec::new();
+        let due = self.now;
         let idle = Task {
             requests,
             stage: Stage::Idle,
@@ -339,7 +340,8 @@ impl Registers {
     /// member had accepted.
     fn count_promises(&mut self, key: &Bytes, effects: &mut Effects<Message>) {
         let is_own_durable = !self.unsynced.contains_key(key);
-        let (node, retry_at) = (self.node, self.now + self.timeouts.retry_after);
+        let node = self.node;
+        let retry_at = self.now + self.timeouts.retry_after;
         let Some(task) = self.tasks.get_mut(key) else {
             return;
         };

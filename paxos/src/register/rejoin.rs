@@ -101,7 +101,8 @@ impl Registers {
         let stores = others
             .filter_map(|member| Some((*member, self.membership.store(*member)?)))
             .collect();
-        let (ballot, cells) = (Generation::new(number, from), self.cells_from(&key));
+        let ballot = Generation::new(number, from);
+        let cells = self.cells_from(&key);
         let body = Body::Supply {
             asked: store,
             keepers: stores,

@@ -164,7 +164,8 @@ impl Wire for State {
     }
 
     fn take(from: &mut Bytes) -> Result<Self, MessageError> {
-        let (version, value) = (u64::take(from)?, Wire::take(from)?);
+        let version = u64::take(from)?;
+        let value = Wire::take(from)?;
         let count = usize::from(from.try_get_u16_le()?);
         if count > RECENT_CHANGES_MAX + Membership::MEMBERS_MAX {
             return Err(MessageError(

@@ -34,7 +34,8 @@ impl Paxos {
 /// Panics if a member's state violates an invariant.
 pub(super) fn check(paxos: &Paxos) -> u64 {
     let mut invariants = Invariants::default();
-    let (log, promised) = (&paxos.log, paxos.acceptor.promised());
+    let log = &paxos.log;
+    let promised = paxos.acceptor.promised();
     paxos.chosen_state().check(&mut invariants);
     for slot in paxos.proposal_ids.keys() {
         invariants.hold(
@@ -135,8 +136,8 @@ pub(super) fn check_step(before: &Paxos, after: &Paxos) -> u64 {
     before
         .chosen_state()
         .check_step(&after.chosen_state(), &mut invariants);
-    let (own_proposal, own_proposal_after) =
-        (before.own_proposal.as_ref(), after.own_proposal.as_ref());
+    let own_proposal = before.own_proposal.as_ref();
+    let own_proposal_after = after.own_proposal.as_ref();
     invariants.hold(
         own_proposal.is_none()
             || own_proposal == own_proposal_after

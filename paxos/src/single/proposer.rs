@@ -214,7 +214,8 @@ impl Paxos {
         else {
             return;
         };
-        let (ballot, slot) = (*ballot, *slot);
+        let ballot = *ballot;
+        let slot = *slot;
         let own_is_durable = self.acceptor.unsynced().is_none();
         let promised = |voter| {
             let has_promised = promises.iter().any(|promise| promise.voter == voter);
@@ -271,15 +272,13 @@ impl Paxos {
             return;
         };
         fetching.tries += 1;
-        let (
-            ballot,
-            slot,
-            Fetching {
-                from,
-                accepted,
-                tries,
-            },
-        ) = (*ballot, *slot, *fetching);
+        let ballot = *ballot;
+        let slot = *slot;
+        let Fetching {
+            from,
+            accepted,
+            tries,
+        } = *fetching;
         if tries > FETCHES_MAX {
             // The value's holder does not respond. The other members may decide without it, which needs phase 1 at a new ballot.
             self.attempt = None;
@@ -404,7 +403,8 @@ impl Paxos {
         }) {
             return;
         }
-        let (ballot, slot) = (*ballot, *slot);
+        let ballot = *ballot;
+        let slot = *slot;
         let before = self.won_at(ballot);
         let first = if before.last.next() == slot {
             before.first.max(Index(1))

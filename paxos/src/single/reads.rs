@@ -87,10 +87,8 @@ impl Reads {
 impl Paxos {
     /// Starts a poll for a linearizable read.
     pub(super) fn on_read(&mut self, read: ReadId, effects: &mut Effects<Message>) {
-        let (since, last) = (
-            UnhashedTime(self.timers.now),
-            self.log.last().max(self.commit),
-        );
+        let since = UnhashedTime(self.timers.now);
+        let last = self.log.last().max(self.commit);
         self.reads.polls += 1;
         self.reads.polling.push_back(Poll {
             read,
@@ -124,7 +122,8 @@ impl Paxos {
     /// Responds to a poll with this member's highest accepted slot. Values that are not durable yet count too, which can only make the read
     /// wait for more.
     pub(super) fn on_poll(&self, from: NodeId, round: PollRound, effects: &mut Effects<Message>) {
-        let (last, commit) = (self.log.last().max(self.commit), self.commit);
+        let last = self.log.last().max(self.commit);
+        let commit = self.commit;
         let body = Body::Polled {
             round,
             last,

@@ -29,10 +29,8 @@ pub(super) struct Timers {
 
 impl Timers {
     pub(super) fn new(timing: Timing, now: Time, seed: u64, node: NodeId) -> Self {
-        let (backoff, prng) = (
-            BallotBackoff::new(timing.heartbeat, timing.election_timeout_max),
-            Prng::of(seed, node),
-        );
+        let backoff = BallotBackoff::new(timing.heartbeat, timing.election_timeout_max);
+        let prng = Prng::of(seed, node);
         Self {
             timing,
             now,

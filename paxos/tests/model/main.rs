@@ -108,10 +108,8 @@ fn register_with_one_ballot_and_crash_chooses_one_value() {
 #[test]
 #[ignore = "takes half a minute with optimisation"]
 fn register_with_two_ballots_and_crash_chooses_one_value() {
-    let (ballots, crashes) = (
-        env_number("QUORATE_BALLOTS", 2),
-        env_number("QUORATE_CRASHES", 1),
-    );
+    let ballots = env_number("QUORATE_BALLOTS", 2);
+    let crashes = env_number("QUORATE_CRASHES", 1);
     explore(&Bounds {
         acceptors: 3,
         proposers: 2,

@@ -173,7 +173,8 @@ impl ModelState {
                     requested,
                     ..
                 } = &mut self.nodes[*at];
-                let (request, id) = (RequestId(*at as u64), ChangeId(*at as u128 + 1));
+                let request = RequestId(*at as u64);
+                let id = ChangeId(*at as u128 + 1);
                 let change = Change::Init(value_of(*at));
                 core.request(
                     Time(0),

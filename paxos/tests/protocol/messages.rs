@@ -26,7 +26,10 @@ fn quorums() -> multi::Quorums {
 fn multi_paxos_messages() -> Vec<multi::Message> {
     use multi::{Body, LeaderInfo};
 
-    let (first, last, commit, round) = (Index(0x11), Index(0x22), Index(0x33), ReadRound(0x44));
+    let first = Index(0x11);
+    let last = Index(0x22);
+    let commit = Index(0x33);
+    let round = ReadRound(0x44);
     let sizes = multi::QuorumConfig {
         window: 0x77,
         quorums: quorums(),
@@ -92,7 +95,10 @@ fn multi_paxos_messages() -> Vec<multi::Message> {
 fn leaderless_messages() -> Vec<single::Message> {
     use single::{Body, PollRound, Won};
 
-    let (slot, last, commit, round) = (Index(0x11), Index(0x22), Index(0x33), PollRound(0x44));
+    let slot = Index(0x11);
+    let last = Index(0x22);
+    let commit = Index(0x33);
+    let round = PollRound(0x44);
     let won = Won {
         first: Index(0x55),
         last,
@@ -143,7 +149,8 @@ fn register_messages() -> Vec<register::Message> {
         ballot: ballot(2),
         state: state.clone(),
     });
-    let (asked, known) = (StoreId(0x44), StoreId(0x55));
+    let asked = StoreId(0x44);
+    let known = StoreId(0x55);
     let cell = Cell {
         promised: ballot(3),
         accepted: None,

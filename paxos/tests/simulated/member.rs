@@ -41,7 +41,9 @@ impl Member {
         timeouts: Timeouts,
         seed: u64,
     ) -> Self {
-        let (node, summary, now) = (NodeId(index as u64 + 1), LogSummary::default(), Time(0));
+        let node = NodeId(index as u64 + 1);
+        let summary = LogSummary::default();
+        let now = Time(0);
         let core = Registers::recover(
             (node, store),
             voters(cluster_size),
@@ -67,10 +69,8 @@ impl Member {
     pub(crate) fn restart(&mut self, seed: u64) {
         (self.held, self.pending, self.effects) = (Vec::new(), Vec::new(), Effects::new());
         let entries: Vec<Entry> = self.disk.values().cloned().collect();
-        let (journal, start) = (
-            (&self.summary, &entries[..]),
-            (self.timeouts, self.now, seed),
-        );
+        let journal = (&self.summary, &entries[..]);
+        let start = (self.timeouts, self.now, seed);
         self.core = Registers::recover(
             (self.node, self.store),
             voters(self.cluster_size),
@@ -107,7 +107,8 @@ impl Member {
             .pending
             .first()
             .map_or(WriteSeq(u64::MAX), |(seq, _)| *seq);
-        let (mut sends, mut already_durable) = (Vec::new(), Vec::new());
+        let mut sends = Vec::new();
+        let mut already_durable = Vec::new();
         for outgoing in self.effects.sends.drain(..) {
             match outgoing.after {
                 After::Now => sends.push(outgoing),

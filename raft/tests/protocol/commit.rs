@@ -78,7 +78,8 @@ fn stale_suffix_is_not_committed_by_empty_append() {
     let mut cluster = Cluster::new(3);
     start_with_log(&mut cluster, 3, 0, 2, &[1, 1, 1, 2, 2, 2, 2, 2, 2]);
     let generation = Generation::new(3, NodeId(1));
-    let (commit, round) = (Index(9), ReadRound(0));
+    let commit = Index(9);
+    let round = ReadRound(0);
     let append = Body::Append {
         prev: Index(3),
         prev_generation: generation_of(1),

@@ -270,7 +270,8 @@ fn equal_seeds_give_different_timeouts() {
     deadlines.dedup();
     assert!(deadlines.len() >= 19);
     let start = Time(1_000_000_000);
-    let (soonest, latest) = (start, start + timing().election_timeout_max);
+    let soonest = start;
+    let latest = start + timing().election_timeout_max;
     assert!(
         deadlines
             .iter()
@@ -383,7 +384,8 @@ fn member_connected_late_campaigns_early() {
 fn restarted_follower_does_not_disrupt_leader() {
     let mut cluster = Cluster::led(3);
     let leader = cluster.leader().expect("a leader is elected");
-    let (term, follower) = (cluster.round(leader), leader % 3 + 1);
+    let term = cluster.round(leader);
+    let follower = leader % 3 + 1;
     cluster.restart(follower);
     cluster.run_without(timing().heartbeat * 3, &[leader]);
     cluster.run(timing().heartbeat * 3);

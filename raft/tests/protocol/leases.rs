@@ -124,7 +124,9 @@ fn pre_vote_rejection_with_later_term_keeps_lease_safe() {
             continue; // the leader would step down first
         }
         tried += 1;
-        let (mut passed, mut from_2, mut from_3) = (Duration::ZERO, Vec::new(), Vec::new());
+        let mut passed = Duration::ZERO;
+        let mut from_2 = Vec::new();
+        let mut from_3 = Vec::new();
         while passed < silence {
             cluster.pass(Duration::from_millis(20));
             passed += Duration::from_millis(20);

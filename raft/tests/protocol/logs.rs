@@ -12,7 +12,8 @@ pub(crate) fn log_of(base: u64, term: u64, terms: &[u64], membership: &Membershi
     let mut image = Image::default();
     let mut ops = vec![hard_state(term, None)];
     if base > 0 {
-        let (index, generation) = (Index(base), generation_of(1));
+        let index = Index(base);
+        let generation = generation_of(1);
         let membership = membership.clone();
         ops.push(Op::SnapshotMark(SnapshotMark {
             index,

@@ -5,11 +5,9 @@ use quorate_raft::{Body, Candidacy, Message, Term};
 use testkit::protocol::properties::messages::{assert_golden_bytes, assert_strict_decoding};
 
 fn one_of_each() -> Vec<Message> {
-    let (index, round, commit_generation) = (
-        Index(1 << 40),
-        ReadRound(7),
-        Generation::new(3, NodeId(1 << 60)),
-    );
+    let index = Index(1 << 40);
+    let round = ReadRound(7);
+    let commit_generation = Generation::new(3, NodeId(1 << 60));
     let prev_generation = commit_generation;
     [
         Body::RequestVote {

@@ -301,7 +301,8 @@ fn step_with_equal_inputs_gives_equal_effects() {
     let before = cluster.engine(1).clone();
     let entry = cluster.entry(1);
     let run = |later: u64| {
-        let (mut raft, mut effects) = (before.clone(), Effects::new());
+        let mut raft = before.clone();
+        let mut effects = Effects::new();
         let now = Time(cluster.member(1).now.0 + later);
         raft.step(now, Event::Propose(entry.clone()), &mut effects);
         raft.step(now, Event::Durable(WriteSeq(1)), &mut effects);

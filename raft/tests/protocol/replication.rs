@@ -326,7 +326,8 @@ fn duplicated_rejection_triggers_1_retry() {
 fn invalid_responses_are_ignored() {
     let mut cluster = Cluster::led(3);
     cluster.propose(1);
-    let (max, round) = (Index(u64::MAX), ReadRound(u64::MAX));
+    let max = Index(u64::MAX);
+    let round = ReadRound(u64::MAX);
     inject(
         &mut cluster,
         2,

@@ -90,7 +90,9 @@ impl Mock {
 
     /// Returns the state machine that a restart would recover from the durable writes.
     fn recover_after_crash(&self) -> Registers {
-        let (state, mut summary, mut entries) = (self.lock(), LogSummary::default(), Vec::new());
+        let state = self.lock();
+        let mut summary = LogSummary::default();
+        let mut entries = Vec::new();
         let durable = state
             .written
             .iter()
@@ -241,7 +243,9 @@ impl Harness {
         };
         let (requests, receiver) = mpsc::channel(REQUESTS_MAX);
         let core = recover_member(&LogSummary::default(), &[]);
-        let (log, transport, clock) = (mock.clone(), mock.clone(), Arc::new(mock.clone()));
+        let log = mock.clone();
+        let transport = mock.clone();
+        let clock = Arc::new(mock.clone());
         let driver = Driver::new(
             core,
             THIS_NODE,
@@ -355,11 +359,14 @@ fn held_promise_after_higher_promise_is_dropped() {
 /// Under random requests, messages and syncs, every promise and acceptance that was sent would survive a crash at that moment.
 #[test]
 fn sent_promises_and_acceptances_survive_any_crash() {
-    let (mut promises, mut acceptances) = (0, 0);
+    let mut promises = 0;
+    let mut acceptances = 0;
     for seed in 0..40 {
-        let (mut harness, mut prng) = (Harness::new(), Prng::of(seed, THIS_NODE));
+        let mut harness = Harness::new();
+        let mut prng = Prng::of(seed, THIS_NODE);
         for _ in 0..150 {
-            let (key, from) = (["a", "b", "c"][prng.below(3) as usize], 2 + prng.below(2));
+            let key = ["a", "b", "c"][prng.below(3) as usize];
+            let from = 2 + prng.below(2);
             let round = 1 + prng.below(12);
             match prng.below(6) {
                 0 => drop(harness.put(key)),
@@ -388,7 +395,8 @@ fn sent_promises_and_acceptances_survive_any_crash() {
                 }
                 _ => {
                     let mut state = harness.mock.lock();
-                    let (first, last) = (state.durable.0, state.written.len());
+                    let first = state.durable.0;
+                    let last = state.written.len();
                     let next = state
                         .written
                         .iter()
@@ -502,7 +510,8 @@ fn request_after_disk_space_is_freed_is_accepted() {
 #[test]
 fn log_close_does_not_block_runtime() {
     let mut harness = Harness::new();
-    let ((allow, allowed), (was_allowed, outcome)) = (std_mpsc::channel(), std_mpsc::channel());
+    let (allow, allowed) = std_mpsc::channel();
+    let (was_allowed, outcome) = std_mpsc::channel();
     let allowed = Mutex::new(allowed);
     harness.driver.log.last_sync = Some(Arc::new(LastSync {
         allowed,
@@ -552,7 +561,8 @@ impl Subscriber for LogLines {
 
 #[test]
 fn repeated_warnings_are_logged_once() {
-    let (mut harness, lines) = (Harness::new(), LogLines::default());
+    let mut harness = Harness::new();
+    let lines = LogLines::default();
     harness.mock.lock().frame_bytes_max = 8;
     // With a single subscriber, tracing caches the interest of the first thread that reaches a call site, which may be another test's.
     let _second = tracing::Dispatch::new(LogLines::default());

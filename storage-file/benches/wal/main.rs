@@ -119,14 +119,16 @@ fn many_writers(dir: &Path, arguments: &Arguments) {
         "\n| writers at once, 256 bytes | appends per second | syncs per second | appends per sync |\n|---|---|---|---|"
     );
     for count in [16, 64] {
-        let (mut appends, mut syncs) = (Vec::new(), Vec::new());
+        let mut appends = Vec::new();
+        let mut syncs = Vec::new();
         for round in 0..arguments.rounds {
             let path = dir.join(format!("many-{count}-{round}"));
             let (append, sync) = writers::measure_many_writers(&path, count, arguments.seconds);
             appends.push(append);
             syncs.push(sync);
         }
-        let (appends, syncs) = (median(appends), median(syncs));
+        let appends = median(appends);
+        let syncs = median(syncs);
         println!(
             "| {count} | {appends:.0} | {syncs:.0} | {:.1} |",
             appends / syncs

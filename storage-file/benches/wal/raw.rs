@@ -49,7 +49,8 @@ impl Raw {
     /// Writes and syncs for `seconds`, and returns the number of syncs per second.
     pub(crate) fn per_second(&mut self, seconds: f64) -> f64 {
         self.load_into_cache();
-        let (mut clock, mut count) = (Clock::start(seconds), 0);
+        let mut clock = Clock::start(seconds);
+        let mut count = 0;
         while clock.is_running() {
             clock.while_paused(|| drop(self.source.batch()));
             if self.offset + self.payload.len() as u64 > FILE_BYTES {

@@ -25,8 +25,10 @@ pub(crate) fn measure(path: &Path, payload: usize, bytes: u64, rounds: usize) {
     let entries = batches * BATCH;
     write(path, payload, entries);
     for is_cold in [false, true] {
-        let (mut reads, mut opens, mut ratios, mut retained_bytes) =
-            (Vec::new(), Vec::new(), Vec::new(), 0);
+        let mut reads = Vec::new();
+        let mut opens = Vec::new();
+        let mut ratios = Vec::new();
+        let mut retained_bytes = 0;
         let mut read_bytes = 0;
         for round in 0..=rounds {
             let evict = || {

@@ -125,7 +125,8 @@ impl SingleWriter {
     /// the caller waits for the writer thread. With 2 the caller submits the next batch as soon as a sync has started. Batches that share
     /// a sync count once.
     pub(crate) fn per_second(&mut self, seconds: f64, in_flight: u64) -> f64 {
-        let (first, syncs_before) = (self.seq, self.plan.count(Operation::Sync));
+        let first = self.seq;
+        let syncs_before = self.plan.count(Operation::Sync);
         let mut durable = first;
         let mut clock = Clock::start(seconds);
         while clock.is_running() {
@@ -203,7 +204,8 @@ pub(crate) fn measure_many_writers(path: &Path, writers: u64, seconds: f64) -> (
     let plan = FaultPlan::default();
     let (mut log, first) = open_warmed_up(path, &plan);
     let body = body(256);
-    let (mut last, mut durable) = (first, first);
+    let mut last = first;
+    let mut durable = first;
     let before = plan.count(Operation::Sync);
     let begin = Instant::now();
     while begin.elapsed() < Duration::from_secs_f64(seconds) {

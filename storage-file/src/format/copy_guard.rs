@@ -67,10 +67,8 @@ pub(crate) fn check(
         remedy,
     };
     if is_same_file {
-        let (found, expected) = (
-            recorded.volume.unwrap_or_default().into(),
-            volume.number.unwrap_or_default().into(),
-        );
+        let found = recorded.volume.unwrap_or_default().into();
+        let expected = volume.number.unwrap_or_default().into();
         return Err(foreign("volume", found, expected, SNAPSHOT_REMEDY));
     }
     let remedy = if volume.renumbers {
@@ -99,7 +97,8 @@ const RENUMBERED_REMEDY: &str = "this kind of file system may give its files oth
 /// Returns whether two [file numbers](Folder::file_number) belong to the same file. A system upgrade may add birth times, so an unknown
 /// birth time matches any other.
 const fn is_same_file_number(one: u128, other: u128) -> bool {
-    let (number, birth_time) = (one >> 64 == other >> 64, [one as u64, other as u64]);
+    let number = one >> 64 == other >> 64;
+    let birth_time = [one as u64, other as u64];
     number && (birth_time[0] == birth_time[1] || birth_time[0] == 0 || birth_time[1] == 0)
 }
 
@@ -118,7 +117,8 @@ fn read(directory: &dyn Folder) -> io::Result<Option<Place>> {
     let (content, checksum) = bytes.split_at(bytes.len() - 4);
     let mut from = &content[8..];
     let version = from.get_u32_le();
-    let (store, number) = (StoreId(from.get_u128_le()), from.get_u128_le());
+    let store = StoreId(from.get_u128_le());
+    let number = from.get_u128_le();
     let volume = from.try_get_u64_le().ok();
     let is_known = version
         == if volume.is_some() {

@@ -62,7 +62,8 @@ pub(crate) fn owner(directory: &dyn Folder) -> Result<Owner, ReadError> {
         let fault = "its content is invalid, so the owner of the log is unknown";
         return Err(DamagedLog::lost(path, 0, fault).into());
     };
-    let (oldest, supported) = (FORMAT_VERSION, FORMAT_VERSION_REPLACEMENT);
+    let oldest = FORMAT_VERSION;
+    let supported = FORMAT_VERSION_REPLACEMENT;
     Ok(found.ok_or(StorageError::Version {
         path,
         found: version,

@@ -203,7 +203,8 @@ impl Segment {
         path: PathBuf,
         file: Arc<dyn File>,
     ) -> Self {
-        let (seed, file) = (Seed::of(header.salt), Mutex::new(Handle::Open(file)));
+        let seed = Seed::of(header.salt);
+        let file = Mutex::new(Handle::Open(file));
         Self {
             header,
             checksum,
@@ -232,8 +233,8 @@ impl Segment {
             Err(HeaderProblem::Spare) => return Ok(None),
             Err(HeaderProblem::Blank) => return Self::open_blank(&*file, size, path),
             Err(HeaderProblem::Version(found)) => {
-                let (oldest, supported) =
-                    (FORMAT_VERSION_MIN.into(), FORMAT_VERSION_WITH_GROUPS.into());
+                let oldest = FORMAT_VERSION_MIN.into();
+                let supported = FORMAT_VERSION_WITH_GROUPS.into();
                 return Err(StorageError::Version {
                     path,
                     found: found.into(),

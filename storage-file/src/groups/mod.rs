@@ -196,7 +196,8 @@ impl GroupStorage for SharedFileLog {
         } else {
             known_number.unwrap_or(self.removals)
         };
-        let (id, progress) = (LogId { group, number }, Arc::new(Progress::open()));
+        let id = LogId { group, number };
+        let progress = Arc::new(Progress::open());
         if known_number.is_none() {
             self.shared
                 .submit(id.selection(), &Batch::new(), Waiter::None);

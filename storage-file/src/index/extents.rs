@@ -213,7 +213,8 @@ impl Extents {
         }
         let start = self.by_first.partition_point(|extent| extent.last < first);
         let end = self.by_first.partition_point(|extent| extent.first <= last);
-        let (mut below, mut above) = (None, None);
+        let mut below = None;
+        let mut above = None;
         for extent in self.by_first.drain(start..end) {
             extent.segment.extents.fetch_sub(1, Relaxed);
             self.bytes -= u64::from(extent.bytes);

@@ -161,11 +161,9 @@ fn push_op(parts: &mut Vec<Part>, op: DecodedOp<'_>, offset: u64, bytes: u32) {
         DecodedOp::Other(op) => return parts.push(Part::Other(op)),
         DecodedOp::Log(op) => return parts.push(Part::Log(op)),
     };
-    let (first, last, generation) = (
-        entries.first().index,
-        entries.last(),
-        entries.first().generation,
-    );
+    let first = entries.first().index;
+    let last = entries.last();
+    let generation = entries.first().generation;
     let span = Span {
         first,
         last,

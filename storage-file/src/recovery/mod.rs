@@ -101,7 +101,8 @@ pub(crate) fn recover(
             "the directory holds an identity but no segment",
         ));
     };
-    let (first, needed) = (segments[0].header.seq, last.oldest_needed);
+    let first = segments[0].header.seq;
+    let needed = last.oldest_needed;
     // If needed segments are missing, the snapshot replaces them. It covers only group 0, so it cannot repair a shared log.
     if let Some(mark) = snapshot.filter(|_| first > needed && !logs.is_shared()) {
         for op in [
@@ -192,7 +193,8 @@ fn open_all(
             ));
         }
         if segment.header.store != store {
-            let (found, expected) = (segment.header.store.to_string(), store.to_string());
+            let found = segment.header.store.to_string();
+            let expected = store.to_string();
             let remedy = "put the files back where they came from";
             let path = segment.path;
             return Err(StorageError::Foreign {

@@ -78,7 +78,8 @@ pub(crate) struct Scan<'a> {
 
 impl<'a> Scan<'a> {
     pub(crate) fn new(segment: &'a Segment, directory: &dyn Folder) -> Result<Self, StorageError> {
-        let (expected, prev_checksum) = (segment.header.first_batch, segment.checksum);
+        let expected = segment.header.first_batch;
+        let prev_checksum = segment.checksum;
         Ok(Self {
             segment,
             buffer: ReadBuffer::new(segment, directory)?,
@@ -126,7 +127,8 @@ impl<'a> Scan<'a> {
         &mut self,
         mut each: impl FnMut(DecodedOp<'_>, u64, u32),
     ) -> Result<(), ScanError> {
-        let (seed, offset) = (self.segment.seed, self.offset);
+        let seed = self.segment.seed;
+        let offset = self.offset;
         let at = self.buffer.at(offset, HEADER_BYTES)?;
         let decoded = BatchHeader::decode(at, seed, offset);
         let (header, checksum) =
@@ -234,7 +236,8 @@ impl<'a> Scan<'a> {
 
     /// Returns whether all checksums of the invalid batch match. A torn write never leaves such a batch.
     pub(crate) fn has_valid_checksums(&mut self) -> Result<bool, StorageError> {
-        let (seed, prev_checksum) = (self.segment.seed, self.prev_checksum);
+        let seed = self.segment.seed;
+        let prev_checksum = self.prev_checksum;
         Ok(self.invalid_batch()?.is_some_and(|(header, body)| {
             header.prev_checksum == prev_checksum
                 && body.len() == header.body_bytes as usize
@@ -250,7 +253,9 @@ impl<'a> Scan<'a> {
     /// Searches the rest of the file for batch headers. Only meaningful in the last segment.
     pub(crate) fn tail(&mut self) -> Result<Tail, StorageError> {
         let mut tail = Tail::blank(self.expected);
-        let (seed, file_bytes, mut from) = (self.segment.seed, self.file_bytes(), self.offset);
+        let seed = self.segment.seed;
+        let file_bytes = self.file_bytes();
+        let mut from = self.offset;
         let batch_number_limit = self
             .expected
             .saturating_add(file_bytes / HEADER_BYTES as u64);

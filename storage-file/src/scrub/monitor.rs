@@ -46,7 +46,8 @@ impl Monitor {
     }
 
     fn measure(&mut self) {
-        let (directory, started) = (self.target.directory.path(), Instant::now());
+        let directory = self.target.directory.path();
+        let started = Instant::now();
         if started >= self.list_at {
             self.data_bytes = usage::data_bytes(directory);
             self.list_at = started + started.elapsed() * LISTING_DIVISOR;

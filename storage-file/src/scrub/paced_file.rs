@@ -74,7 +74,8 @@ const fn open_direct(_: &Path) -> Option<fs::File> {
 /// Fills `into` with the bytes at `offset`, through an aligned buffer.
 fn read_aligned(file: &fs::File, into: &mut [u8], offset: u64) -> io::Result<()> {
     let skipped = (offset % ALIGNMENT as u64) as usize;
-    let (start, needed) = (offset - skipped as u64, skipped + into.len());
+    let start = offset - skipped as u64;
+    let needed = skipped + into.len();
     let mut allocation = vec![0; needed.next_multiple_of(ALIGNMENT) + ALIGNMENT];
     let padding = allocation.as_ptr().addr().wrapping_neg() % ALIGNMENT;
     let buffer = &mut allocation[padding..][..needed.next_multiple_of(ALIGNMENT)];
@@ -166,7 +167,8 @@ mod tests {
             bytes_per_second: 10 << 20,
             stop: Arc::default(),
         };
-        let (mut content, started) = (vec![1; 1 << 20], Instant::now());
+        let mut content = vec![1; 1 << 20];
+        let started = Instant::now();
         let file = open(&content, &pace);
         file.read_at(&mut content, 0).unwrap();
         assert!(started.elapsed() >= Duration::from_millis(100));

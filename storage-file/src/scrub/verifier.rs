@@ -164,7 +164,9 @@ impl Verifier {
         let segment = Segment::new(header, checksum, path.clone(), file);
         let mut scan = Scan::new(&segment, directory).map_err(|error| (error, 0))?;
         while scan.offset < end {
-            let (offset, number, mut invalid_entry) = (scan.offset, scan.expected, None);
+            let offset = scan.offset;
+            let number = scan.expected;
+            let mut invalid_entry = None;
             let scanned = scan.next(|op, _, _| {
                 invalid_entry = invalid_entry
                     .take()

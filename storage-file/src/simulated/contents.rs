@@ -56,7 +56,8 @@ impl Contents {
         let len = self.current.len();
         resize(&mut self.durable, len);
         for sector in std::mem::take(&mut self.unsynced).into_keys() {
-            let (start, end) = (sector * SECTOR_BYTES, len.min((sector + 1) * SECTOR_BYTES));
+            let start = sector * SECTOR_BYTES;
+            let end = len.min((sector + 1) * SECTOR_BYTES);
             if start < end {
                 self.durable[start..end].copy_from_slice(&self.current[start..end]);
             }

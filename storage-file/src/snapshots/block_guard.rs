@@ -99,10 +99,8 @@ mod tests {
         let snapshots = log.snapshots();
         let len = |file: &File| file.metadata().unwrap().len();
 
-        let (unread, read) = (
-            write(&*snapshots, directory, 1),
-            write(&*snapshots, directory, 2),
-        );
+        let unread = write(&*snapshots, directory, 1);
+        let read = write(&*snapshots, directory, 2);
         assert_eq!(len(&unread), 0);
 
         let [first, second] = [(); 2].map(|()| block_on(snapshots.latest()).unwrap().unwrap());

@@ -107,7 +107,8 @@ impl UnfinishedFile {
         let Some((_, salt, mut end)) = header else {
             return Ok(None);
         };
-        let (mut buffered, mut blocks) = (Vec::new(), 0);
+        let mut buffered = Vec::new();
+        let mut blocks = 0;
         while buffered.is_empty() {
             let bytes = (len - blocks * BLOCK_BYTES as u64).min(BLOCK_BYTES as u64) as usize;
             let next = end + (BLOCK_HEADER_BYTES + bytes) as u64;
@@ -296,7 +297,8 @@ fn read_block(
     let mut block = vec![0; BLOCK_HEADER_BYTES + len];
     file.read_at(&mut block, at)?;
     let mut block = Bytes::from(block);
-    let (stored_len, stored) = (block.get_u32_le() as usize, block.get_u32_le());
+    let stored_len = block.get_u32_le() as usize;
+    let stored = block.get_u32_le();
     Ok(Some(block).filter(|block| stored_len == len && stored == checksum(salt, number, block)))
 }
 

@@ -223,7 +223,8 @@ impl SnapshotStorage for FileSnapshots {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let number = self.temporary_files_created.fetch_add(1, Ordering::Relaxed);
         let temporary_name = format!("{:016x}.{number}{UNFINISHED}", mark.index.0);
-        let (mark, recycled) = (mark.clone(), self.recycled.clone());
+        let mark = mark.clone();
+        let recycled = self.recycled.clone();
         self.write(move |directory| {
             let file = UnfinishedFile::create(&*directory, &temporary_name, &mark, &recycled);
             UnfinishedSnapshot::new(file, directory, recycled, temporary_name, mark)
@@ -236,10 +237,12 @@ impl SnapshotStorage for FileSnapshots {
         incoming: &IncomingSnapshot,
     ) -> Result<Box<dyn SnapshotWriter>, StorageError> {
         let temporary_name = partial_name(incoming);
-        let (incoming, recycled) = (incoming.clone(), self.recycled.clone());
+        let incoming = incoming.clone();
+        let recycled = self.recycled.clone();
         self.write(move |directory| {
             let sender_tag = format!(".{:032x}.", incoming.store.0);
-            let (mark, len) = (incoming.mark, incoming.len);
+            let mark = incoming.mark;
+            let len = incoming.len;
             // If the partial file cannot be resumed or read, start over.
             let resumed =
                 UnfinishedFile::resume(&*directory, &temporary_name, &mark, len, &recycled)
@@ -262,7 +265,9 @@ impl SnapshotStorage for FileSnapshots {
     }
 
     async fn latest(&self) -> Result<Option<Box<dyn SnapshotReader>>, StorageError> {
-        let (directory, log, shared) = (self.directory.clone(), self.log, self.shared.clone());
+        let directory = self.directory.clone();
+        let log = self.log;
+        let shared = self.shared.clone();
         let opened = self.io_thread.run(move || {
             GuardedFile::open_newest(Owner {
                 directory: directory.open()?,
@@ -426,7 +431,8 @@ impl SnapshotWriter for FileSnapshotWriter {
                 what: "a chunk of a snapshot is at most 1 MiB",
             });
         }
-        let (unfinished, bytes) = (Arc::clone(&self.unfinished), chunk.len() as u64);
+        let unfinished = Arc::clone(&self.unfinished);
+        let bytes = chunk.len() as u64;
         self.unfinished
             .io_thread
             .run(move || lock(&unfinished).append(&chunk))
@@ -436,8 +442,9 @@ impl SnapshotWriter for FileSnapshotWriter {
     }
 
     async fn finish(self: Box<Self>) -> Result<(), StorageError> {
-        let (unfinished, log, shared) =
-            (Arc::clone(&self.unfinished), self.log, self.shared.clone());
+        let unfinished = Arc::clone(&self.unfinished);
+        let log = self.log;
+        let shared = self.shared.clone();
         let finish = move || {
             let mut unfinished = lock(&unfinished);
             unfinished.finish()?;
@@ -496,7 +503,8 @@ struct GuardedFile {
 impl GuardedFile {
     /// Opens the newest snapshot. Records damage if its header or footer is invalid, or if the log records a newer snapshot.
     fn open_newest(owner: Owner) -> Result<Option<Self>, StorageError> {
-        let (directory, logged) = (&*owner.directory, logged_index(&owner.shared, owner.log));
+        let directory = &*owner.directory;
+        let logged = logged_index(&owner.shared, owner.log);
         let indices = finished_indices(directory)
             .map_err(StorageError::io("cannot list", directory.path()))?;
         let newest = indices.last().copied().map(Index);

@@ -6,7 +6,8 @@ use serde_json::json;
 use crate::inspect::{BatchSummary, SegmentSummary, Verdict, entries_in};
 
 pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
-    let (summary, store) = (&found.outline, found.store);
+    let summary = &found.outline;
+    let store = found.store;
     let groups = found.groups().filter(|(group, ..)| *group != GroupId::ZERO);
     if json {
         let groups = groups.map(|(group, store, summary)| {
@@ -45,7 +46,9 @@ pub(crate) fn verdict(found: &Verdict, json: bool) -> String {
         summary.compacted
     );
     text.extend(groups.map(|(group, store, summary)| {
-        let (entries, last, compacted) = (entries_in(summary), summary.last(), summary.compacted);
+        let entries = entries_in(summary);
+        let last = summary.last();
+        let compacted = summary.compacted;
         format!("\ngroup {group}: store {store}, {entries} entries up to {last}, compacted up to {compacted}")
     }));
     if found.is_torn {

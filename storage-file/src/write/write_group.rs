@@ -46,7 +46,8 @@ impl WriteGroup {
     /// Appends `batch`, preceded by `log_op`, with checksums for a segment with `seed`. The batch header stays zeroed until
     /// `write_header`.
     pub(crate) fn push(&mut self, seq: WriteSeq, log_op: Option<LogOp>, batch: &Batch, seed: Seed) {
-        let (start, first_part) = (self.bytes.len(), self.parts.len());
+        let start = self.bytes.len();
+        let first_part = self.parts.len();
         let mut body = Body::default();
         if !batch.is_empty() || log_op.is_some() {
             self.bytes.resize(start + HEADER_BYTES, 0);
@@ -58,7 +59,8 @@ impl WriteGroup {
             while !ops.is_empty() {
                 let at = self.bytes.len();
                 let (encoded_ops, following) = ops.split_at(body.push(ops, seed, &mut self.bytes));
-                let (offset, bytes) = (at - start - HEADER_BYTES, self.bytes.len() - at);
+                let offset = at - start - HEADER_BYTES;
+                let bytes = self.bytes.len() - at;
                 parts::push(
                     &mut self.parts,
                     first_part,
@@ -69,7 +71,8 @@ impl WriteGroup {
                 ops = following;
             }
         }
-        let (end, end_of_parts) = (self.bytes.len(), self.parts.len());
+        let end = self.bytes.len();
+        let end_of_parts = self.parts.len();
         self.batches.push(EncodedBatch {
             seq,
             start,

@@ -94,7 +94,8 @@ fn open_gated(disk: &SimulatedDisk, gate: &Gate) -> FileLog {
 
 #[test]
 fn read_and_submit_do_not_wait_for_sync() {
-    let (disk, gate) = (SimulatedDisk::new(1), Gate::default());
+    let disk = SimulatedDisk::new(1);
+    let gate = Gate::default();
     let mut log = open_gated(&disk, &gate);
     write_entries(&mut log, 1..=1, 50);
     gate.close();
@@ -121,7 +122,8 @@ fn read_and_submit_do_not_wait_for_sync() {
 #[test]
 fn batches_queued_during_sync_share_next_sync() {
     for writers in [16, 64] {
-        let (disk, gate) = (SimulatedDisk::new(2), Gate::default());
+        let disk = SimulatedDisk::new(2);
+        let gate = Gate::default();
         let mut log = open_gated(&disk, &gate);
         gate.close();
         log.submit(WriteSeq(1), put([entry(1, 1, 50)])).unwrap();
@@ -149,12 +151,14 @@ fn batches_queued_during_sync_share_next_sync() {
 #[test]
 fn stalled_reader_gets_original_entries_despite_recycling() {
     for first_index in [1, 9, 30] {
-        let (disk, gates) = (SimulatedDisk::new(3), Gates::default());
+        let disk = SimulatedDisk::new(3);
+        let gates = Gates::default();
         let directory = gates.clone().wrap(&disk);
         let (mut log, _) = open_in(directory, threaded_config()).unwrap();
         write_entries(&mut log, 1..=40, 500);
         gates.reads.close();
-        let (reader, (sender, read)) = (log.reader(), channel());
+        let reader = log.reader();
+        let (sender, read) = channel();
         std::thread::spawn(move || {
             sender.send(block_on(
                 reader.read(Index(first_index)..Index(first_index + 9), usize::MAX),

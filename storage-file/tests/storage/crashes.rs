@@ -76,7 +76,8 @@ fn power_loss_at_any_operation_keeps_acknowledged_prefix() {
         let batches = batches(seed, 60);
         for power_off_at in 1.. {
             let disk = SimulatedDisk::new(seed << 32 | power_off_at);
-            let (mut prng, mut observed) = (Prng(power_off_at), Observed::default());
+            let mut prng = Prng(power_off_at);
+            let mut observed = Observed::default();
             power_fails_in(&disk, power_off_at);
             run_incarnation(&disk, &batches, &mut observed, &mut prng);
             let finished = disk.counts().operations < power_off_at;

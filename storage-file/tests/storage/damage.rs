@@ -122,7 +122,8 @@ fn zeroed_sector_is_rejected_or_harmless() {
 #[test]
 fn missing_or_swapped_file_is_rejected() {
     let (disk, batches) = written_log();
-    let (files, segments) = (files(&disk), segments(&disk));
+    let files = files(&disk);
+    let segments = segments(&disk);
     // The last file is a spare: a preallocated segment without data. `PLACE` only detects copies. Neither file is required.
     let spare = segments.last();
     let is_required = |path: &&PathBuf| {

@@ -76,7 +76,8 @@ fn large_backlog_is_written_in_bounded_writes() {
     }
     assert_eq!(durable(&mut log).unwrap(), WriteSeq(9));
     let after = disk.counts();
-    let (writes, syncs) = (after.writes - before.writes, after.syncs - before.syncs);
+    let writes = after.writes - before.writes;
+    let syncs = after.syncs - before.syncs;
     // Expect 4 log writes: 2 batches each, and the last batch alone. Meanwhile the next segment is zero-filled in chunks of at most 1
     // MiB, so that it is ready when the current segment is 3/4 full.
     let filled = 7 * 3 * 4 / 3;

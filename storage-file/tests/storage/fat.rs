@@ -53,7 +53,8 @@ fn power_loss_on_fat_keeps_acknowledged_batches() {
         let batches = batches(seed + 200, 60);
         for power_off_at in 1..400 {
             let disk = fat(seed << 32 | power_off_at);
-            let (mut prng, mut observed) = (Prng(power_off_at), Observed::default());
+            let mut prng = Prng(power_off_at);
+            let mut observed = Observed::default();
             for incarnation in 0..6 {
                 let before = segments(&disk);
                 power_fails_in(
@@ -107,7 +108,8 @@ fn resumed_segment_damaged_is_rejected_or_reported() {
     let (disk, batches) = resumed_log();
     let bytes = disk.bytes(segment(2)).unwrap();
     let end = bytes.iter().rposition(|byte| *byte != 0).unwrap();
-    let (mut refused, mut truncated) = (0, 0);
+    let mut refused = 0;
+    let mut truncated = 0;
     let sectors = (0..end).step_by(512).map(|at| (at, 512));
     for (at, len) in sectors.chain((0..end).step_by(7).map(|at| (at, 1))) {
         let copy = disk.fork(at as u64);

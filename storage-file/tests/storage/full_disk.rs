@@ -346,7 +346,8 @@ fn full_tmpfs_delays_writes_until_space_returns() {
     let (mut log, _) = open_at(&directory, config).unwrap();
     let ballast = disk.0.path().join("ballast");
     std::fs::write(&ballast, vec![1; 1 << 20]).unwrap();
-    let (mut last, mut is_waiting) = (0, false);
+    let mut last = 0;
+    let mut is_waiting = false;
     while log.room() == DiskSpace::Ample {
         last += 1;
         log.submit(WriteSeq(last), one_entry_batch(last)).unwrap();

@@ -168,10 +168,8 @@ fn mutate(bytes: &mut Vec<u8>, prng: &mut Prng) {
         0 | 1 if rest > 0 => bytes[at] ^= 1 << prng.below(8),
         2 if rest > 0 => bytes[at] = prng.below(256) as u8,
         3 if rest >= 16 => {
-            let (at, width) = (
-                at.next_multiple_of(4),
-                if prng.below(2) == 0 { 4 } else { 8 },
-            );
+            let at = at.next_multiple_of(4);
+            let width = if prng.below(2) == 0 { 4 } else { 8 };
             let number = BOUNDARY_VALUES[prng.below(8) as usize].to_le_bytes();
             bytes[at..at + width].copy_from_slice(&number[..width]);
         }
@@ -210,8 +208,10 @@ fn fix_entry_checksums(payload: &mut [u8]) -> Vec<u8> {
     if payload.len() < 72 {
         return checksums;
     }
-    let (mut fixed, mut body_bytes) = (payload[32..72].to_vec(), number(payload, 0));
-    let (mut checksum_at, mut at) = (4, 72);
+    let mut fixed = payload[32..72].to_vec();
+    let mut body_bytes = number(payload, 0);
+    let mut checksum_at = 4;
+    let mut at = 72;
     while let Some(body) = payload.get(at..at + body_bytes) {
         let checksum = crc32c(&[&fixed, body].concat()).to_le_bytes();
         payload[checksum_at..checksum_at + 4].copy_from_slice(&checksum);
@@ -241,13 +241,16 @@ pub(crate) fn fix_checksums(bytes: &mut [u8]) {
     }
     let copy = bytes[..88].to_vec();
     put_crc(bytes, 12, &[&copy[..12], &copy[16..]]);
-    let (salt, mut at, mut prev) = (copy[40..48].to_vec(), 4096, bytes[12..16].to_vec());
+    let salt = copy[40..48].to_vec();
+    let mut at = 4096;
+    let mut prev = bytes[12..16].to_vec();
     while matches!(bytes.get(at..at + 4), Some(b"QBAT" | b"QEND")) {
         let end = at + batch_header::BYTES + number(bytes, at + batch_header::LENGTH_AT);
         if end > bytes.len() {
             return;
         }
-        let (mut operation, mut headers) = (at + batch_header::BYTES, Vec::new());
+        let mut operation = at + batch_header::BYTES;
+        let mut headers = Vec::new();
         for _ in 0..number(bytes, at + batch_header::OP_COUNT_AT) {
             let len = number(bytes, operation + 4);
             let payload = operation + 16;
@@ -362,7 +365,8 @@ fn read_groups(disk: &SimulatedDisk) -> Outcome {
     let contents = |host: &mut Host| {
         let groups = host.groups();
         let group_contents = |group| {
-            let (recovered, entries) = (host.restart(group), host.entries(group));
+            let recovered = host.restart(group);
+            let entries = host.entries(group);
             assert!(
                 matches!(entries, Ok(_) | Err(StorageError::Corrupt { .. })),
                 "{entries:?}"
@@ -431,7 +435,9 @@ fn fuzz_mutated_corpus_opens_or_is_rejected() {
     let variable = |name| std::env::var(name).ok().and_then(|text| text.parse().ok());
     let long = variable("QUORATE_FUZZ_SECONDS").map(Duration::from_secs);
     let from = variable("QUORATE_FUZZ_FROM").unwrap_or(0);
-    let (begin, mut run, mut opened) = (Instant::now(), from, 0_u64);
+    let begin = Instant::now();
+    let mut run = from;
+    let mut opened = 0_u64;
     while long.map_or(run - from < SHORT_RUNS, |long| begin.elapsed() < long) {
         // Seed with the run number, so that the number reproduces the run.
         let mut prng = Prng(run);

@@ -45,7 +45,8 @@ fn description(summary: &LogSummary, entries: &[Entry], snapshot: &[u8]) -> Stri
     )
     .unwrap();
     for entry in entries {
-        let (kind, body) = (entry.kind as u8, crc32c::crc32c(&entry.body));
+        let kind = entry.kind as u8;
+        let body = crc32c::crc32c(&entry.body);
         let generation = generation(entry.generation);
         writeln!(
             text,
@@ -74,10 +75,8 @@ fn describe_groups(path: &Path) -> String {
     assert_eq!(host.recovered.notes, Vec::<String>::new());
     let mut text = String::new();
     for group in host.groups() {
-        let (recovered, snapshot) = (
-            host.restart(group),
-            host.snapshot(group).unwrap().unwrap_or_default(),
-        );
+        let recovered = host.restart(group);
+        let snapshot = host.snapshot(group).unwrap().unwrap_or_default();
         writeln!(text, "group {group}, store {}", recovered.store).unwrap();
         text += &description(&recovered.outline, &host.entries(group).unwrap(), &snapshot);
     }

@@ -104,7 +104,8 @@ pub(crate) fn new_faulty_log(
     seed: u64,
     config: FileLogConfig,
 ) -> (SimulatedDisk, FaultPlan, FileLog) {
-    let (disk, plan) = (SimulatedDisk::new(seed), FaultPlan::default());
+    let disk = SimulatedDisk::new(seed);
+    let plan = FaultPlan::default();
     let (log, _) = open_faulty(&disk, &plan, config).unwrap();
     (disk, plan, log)
 }
@@ -300,7 +301,9 @@ pub(crate) fn compact(upto: u64, round: u64) -> Op {
 /// watermarks.
 pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
     let mut prng = Prng(seed);
-    let (mut last, mut round, mut compacted) = (0, 1, 0);
+    let mut last = 0;
+    let mut round = 1;
+    let mut compacted = 0;
     let mut batch_of = |_| {
         let mut batch = Batch::new();
         match prng.below(12) {
@@ -316,7 +319,8 @@ pub(crate) fn batches(seed: u64, count: usize) -> Vec<Batch> {
             }
             3 if last > compacted + 4 => {
                 compacted += 1 + prng.below(last - compacted - 1);
-                let (index, generation) = (Index(compacted), Generation::new(round, NodeId(1)));
+                let index = Index(compacted);
+                let generation = Generation::new(round, NodeId(1));
                 let membership = Membership::of_voters([NodeId(1)])
                     .expect("the membership is within the size limit");
                 batch.push(Op::SnapshotMark(SnapshotMark {

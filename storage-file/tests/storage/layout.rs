@@ -60,7 +60,8 @@ fn two_entries(first: &Entry, second: &Entry) -> Vec<u8> {
     payload.put_u16_le((second.proposal.sequence - first.proposal.sequence) as u16);
     payload.put_u16_le((second.time.0 - first.time.0) as u16);
     payload.put_slice(&second.body);
-    let (first, second) = (first.checksum.to_le_bytes(), second.checksum.to_le_bytes());
+    let first = first.checksum.to_le_bytes();
+    let second = second.checksum.to_le_bytes();
     let is_large = payload.len() / 2 >= 128;
     let covered = if is_large {
         &[first, second].concat()
@@ -206,10 +207,9 @@ fn log_built_from_specification_is_read() {
         (summary.compacted, summary.watermark, summary.last()),
         (Index(1), Index(2), Index(5))
     );
-    let (generation, membership) = (
-        Generation::new(3, NodeId(1)),
-        Membership::of_voters([NodeId(7)]).expect("the membership is within the size limit"),
-    );
+    let generation = Generation::new(3, NodeId(1));
+    let membership =
+        Membership::of_voters([NodeId(7)]).expect("the membership is within the size limit");
     assert_eq!(
         summary.snapshot,
         Some(SnapshotMark {

@@ -95,7 +95,8 @@ impl IntactLog {
             (false, Files::New) => inline_config().segment_bytes,
         };
         let (mut log, _) = open(&disk, inline_config().segment_bytes(segment_bytes)).unwrap();
-        let (mut batches, mut prng) = (Vec::new(), Prng(3));
+        let mut batches = Vec::new();
+        let mut prng = Prng(3);
         if files == Files::Recycled {
             write_until_segments(&disk, &mut log, &mut batches, 8, &mut prng);
             let compact = compact(2 * batches.len() as u64, 1);

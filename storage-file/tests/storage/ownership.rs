@@ -63,7 +63,8 @@ fn store_id_is_stable_and_unique() {
 
 #[test]
 fn segment_of_other_store_is_rejected() {
-    let (disk, other_disk) = (SimulatedDisk::new(4), SimulatedDisk::new(5));
+    let disk = SimulatedDisk::new(4);
+    let other_disk = SimulatedDisk::new(5);
     drop(open(&disk, inline_config()).unwrap());
     drop(open(&other_disk, inline_config()).unwrap());
     disk.damage(segment(2), |bytes| {

@@ -59,7 +59,8 @@ fn new_log_by_default_is_private_and_its_existing_parent_is_unchanged() {
 
 #[test]
 fn new_log_without_owner_only_follows_the_umask() {
-    let (root, plain) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let root = tempfile::tempdir().unwrap();
+    let plain = tempfile::tempdir().unwrap();
     fs::create_dir(plain.path().join("directory")).unwrap();
     fs::write(plain.path().join("file"), "").unwrap();
     fill(

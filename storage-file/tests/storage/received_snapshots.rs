@@ -69,7 +69,8 @@ fn receive_rest(log: &FileLog, incoming: &IncomingSnapshot, content: &[u8]) -> u
 
 #[test]
 fn transfer_after_kill_resumes_at_last_block() {
-    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
+    let bytes = content(9, LEN);
+    let incoming = incoming(9, 7, LEN);
     for (received, resumed_bytes) in [
         (0, 0),
         (1000, 0),
@@ -96,7 +97,8 @@ fn transfer_after_kill_resumes_at_last_block() {
 
 #[test]
 fn transfer_after_clean_stop_resumes_at_last_block() {
-    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
+    let bytes = content(9, LEN);
+    let incoming = incoming(9, 7, LEN);
     let disk = partly_received(2, &incoming, &bytes, BLOCK + 5);
     let (log, _) = open(&disk, inline_config()).unwrap();
     assert_eq!(receive_rest(&log, &incoming, &bytes), BLOCK);
@@ -105,7 +107,9 @@ fn transfer_after_clean_stop_resumes_at_last_block() {
 /// Index, sender and length are equal, but another generation means other bytes.
 #[test]
 fn partial_snapshot_of_other_generation_is_not_resumed() {
-    let (bytes, other, mut newer) = (content(9, LEN), content(10, LEN), incoming(9, 7, LEN));
+    let bytes = content(9, LEN);
+    let other = content(10, LEN);
+    let mut newer = incoming(9, 7, LEN);
     let disk = partly_received(4, &newer, &bytes, 2 * BLOCK);
     newer.mark.generation.round += 1;
     let (log, _) = open(&disk, inline_config()).unwrap();
@@ -115,7 +119,8 @@ fn partial_snapshot_of_other_generation_is_not_resumed() {
 /// The power fails at every operation of the transfer, and again during the resumed transfer.
 #[test]
 fn transfer_after_power_loss_yields_correct_bytes() {
-    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
+    let bytes = content(9, LEN);
+    let incoming = incoming(9, 7, LEN);
     let mut resumed = 0;
     for seed in 0..6 {
         for power_off_at in 1.. {
@@ -149,17 +154,16 @@ fn transfer_after_power_loss_yields_correct_bytes() {
 
 #[test]
 fn damaged_partial_snapshot_resumes_before_damage() {
-    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
+    let bytes = content(9, LEN);
+    let incoming = incoming(9, 7, LEN);
     let disk = partly_received(3, &incoming, &bytes, LEN);
     let name = disk
         .names(format!("{DIRECTORY}/snapshots"))
         .into_iter()
         .find(|name| name.contains(".part"));
     let path = format!("{DIRECTORY}/snapshots/{}", name.unwrap());
-    let (size, header) = (
-        disk.bytes(&path).unwrap().len(),
-        disk.bytes(&path).unwrap().len() - 2 * (BLOCK + 8),
-    );
+    let size = disk.bytes(&path).unwrap().len();
+    let header = disk.bytes(&path).unwrap().len() - 2 * (BLOCK + 8);
     let offsets = (0..header + 16).chain([header + BLOCK, header + BLOCK + 8, size - 1]);
     for at in offsets {
         let damaged = disk.fork(at as u64);
@@ -260,7 +264,8 @@ fn partial_snapshot_is_removed_once_local_snapshot_is_as_new() {
 
 #[test]
 fn transfer_after_write_error_starts_over() {
-    let (bytes, incoming) = (content(9, LEN), incoming(9, 7, LEN));
+    let bytes = content(9, LEN);
+    let incoming = incoming(9, 7, LEN);
     for after in 1..6 {
         let (disk, log) = new_log(6, inline_config());
         let at = disk.counts().operations + after;

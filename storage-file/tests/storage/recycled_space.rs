@@ -64,10 +64,8 @@ impl FullDisk {
 #[test]
 fn snapshot_on_full_disk_durably_deletes_oldest_recycled_files() {
     let mut full = FullDisk::new();
-    let (recycled, syncs) = (
-        full.recycled_files(),
-        full.plan.count(Operation::FolderSync),
-    );
+    let recycled = full.recycled_files();
+    let syncs = full.plan.count(Operation::FolderSync);
     let content = snapshots::content(1, 20_000);
     snapshots::write(&full.log, 1, &content).unwrap();
     assert_eq!(full.recycled_files(), recycled[3..]);
@@ -116,7 +114,8 @@ fn recycled_file_stays_in_pool_after_failed_deletion() {
 #[test]
 fn snapshot_sync_on_full_disk_is_not_retried_but_frees_space() {
     let full = FullDisk::new();
-    let (recycled, syncs) = (full.recycled_files(), full.plan.count(Operation::Sync));
+    let recycled = full.recycled_files();
+    let syncs = full.plan.count(Operation::Sync);
     full.plan
         .fail(Operation::Sync, 1, Failure::Error(ErrorKind::StorageFull));
     full.plan.set_room(Some(1000));
@@ -216,7 +215,8 @@ fn half_recycled_file_is_deleted_at_next_compaction() {
 /// Nothing is submitted while the node rejects requests, so no batch wakes the writer thread.
 #[test]
 fn idle_log_reports_freed_space_after_late_full_disk() {
-    let (disk, plan) = (SimulatedDisk::new(9), FaultPlan::default());
+    let disk = SimulatedDisk::new(9);
+    let plan = FaultPlan::default();
     let (release, blocked) = mpsc::channel::<()>();
     let blocked = Mutex::new(blocked);
     plan.listen(move |_, name| {

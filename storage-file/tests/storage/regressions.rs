@@ -186,8 +186,12 @@ fn snapshot_replacing_missing_segments_is_recorded_in_log() {
 /// All checksums match, so the batch was written completely and must not be treated as torn.
 #[test]
 fn undecodable_batch_with_valid_checksums_is_not_truncated() {
-    let (alone, small, large) = ([40].as_slice(), [40; 2].as_slice(), [300; 2].as_slice());
-    let (entry_kind, operation_kind, flags) = ((16 + 32, 6), (0, 7), (16 + 33, 1));
+    let alone = [40].as_slice();
+    let small = [40; 2].as_slice();
+    let large = [300; 2].as_slice();
+    let entry_kind = (16 + 32, 6);
+    let operation_kind = (0, 7);
+    let flags = (16 + 33, 1);
     for (what, sizes, (at, to)) in [
         ("entry", alone, entry_kind),
         ("entries", small, entry_kind),

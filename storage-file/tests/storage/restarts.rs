@@ -82,7 +82,8 @@ fn start_does_not_wait_for_preallocation() {
         }
     });
     let (mut log, _) = open_in(directory, threaded_config()).unwrap();
-    let (snapshots, (sender, found)) = (log.snapshots(), mpsc::channel());
+    let snapshots = log.snapshots();
+    let (sender, found) = mpsc::channel();
     std::thread::spawn(move || sender.send(block_on(snapshots.latest()).unwrap().is_none()));
     let found = found.recv_timeout(Duration::from_secs(20));
     write_entries(&mut log, 1..=1, 50);

@@ -23,7 +23,9 @@ fn seeds() -> u64 {
 /// Generates batches that compact recent entries, so that each segment is soon recycled.
 fn compacting_batches(seed: u64, count: usize) -> Vec<Batch> {
     let mut prng = Prng(seed);
-    let (mut last, mut round, mut compacted) = (0, 1, 0);
+    let mut last = 0;
+    let mut round = 1;
+    let mut compacted = 0;
     let mut batch_of = |_| {
         let mut batch = Batch::new();
         match prng.below(8) {
@@ -241,7 +243,8 @@ fn first_write_to_recycled_page_covers_whole_page() {
             .rposition(|found| found == payload)
             .unwrap()
             + bytes;
-        let (sector_end, page_end) = (end.next_multiple_of(512), end.next_multiple_of(4096));
+        let sector_end = end.next_multiple_of(512);
+        let page_end = end.next_multiple_of(4096);
         assert!(
             file[sector_end..page_end].iter().all(|byte| *byte == 0),
             "entry {index}"
@@ -256,7 +259,9 @@ fn first_write_to_recycled_page_covers_whole_page() {
 fn lost_write_over_stale_data_is_detected() {
     for (is_closed, step) in [(true, 512), (true, 4096), (false, 512)] {
         let subject = Reused::new(is_closed);
-        let (mut refused, mut whole, mut reverted) = (0, 0, 0);
+        let mut refused = 0;
+        let mut whole = 0;
+        let mut reverted = 0;
         for (path, before) in segments(&subject.disk).into_iter().zip(&subject.earlier) {
             let len = subject.disk.bytes(&path).unwrap().len();
             let mut before = before.clone();
@@ -309,9 +314,12 @@ fn concurrent_reads_during_recycling_return_written_entries() {
     let newest = Arc::new(AtomicU64::new(0));
     let readers: Vec<_> = (0..3)
         .map(|number| {
-            let (reader, ended, newest) = (log.reader(), ended.clone(), newest.clone());
+            let reader = log.reader();
+            let ended = ended.clone();
+            let newest = newest.clone();
             std::thread::spawn(move || {
-                let (mut prng, mut count) = (Prng(number), 0);
+                let mut prng = Prng(number);
+                let mut count = 0;
                 while !ended.load(Ordering::SeqCst) {
                     let from = newest.load(Ordering::SeqCst).saturating_sub(prng.below(60));
                     let range = Index(from)..Index(from + 1 + prng.below(40));
@@ -334,7 +342,10 @@ fn concurrent_reads_during_recycling_return_written_entries() {
             })
         })
         .collect();
-    let (mut last, mut round, mut prng, mut recycled) = (0_u64, 1, Prng(9), 0);
+    let mut last = 0_u64;
+    let mut round = 1;
+    let mut prng = Prng(9);
+    let mut recycled = 0;
     for seq in 1.. {
         // On a busy machine it may take longer until a recycled file is observed.
         if seq > 600 && (recycled > 0 || seq > 60_000) {

@@ -97,7 +97,8 @@ fn snapshot_round_trips_and_older_reader_stays_valid() {
 
 #[test]
 fn power_loss_leaves_old_or_new_snapshot_intact() {
-    let (old, new) = (content(1, 1000), content(2, 300_000));
+    let old = content(1, 1000);
+    let new = content(2, 300_000);
     for seed in 0..8 {
         for power_off_at in 1.. {
             let (disk, log) = new_log(seed << 32 | power_off_at, inline_config());

@@ -13,7 +13,8 @@ use crate::harness::*;
 fn awaited_batch_and_predecessors_survive_crash() {
     for config in [inline_config(), threaded_config()] {
         for seed in 0..20 {
-            let (disk, batches) = (SimulatedDisk::new(seed), batches(seed, 60));
+            let disk = SimulatedDisk::new(seed);
+            let batches = batches(seed, 60);
             let (mut log, _) = open(&disk, config).unwrap();
             let mut seq = WriteSeq(0);
             for (number, batch) in batches.iter().enumerate() {

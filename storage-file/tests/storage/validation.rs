@@ -216,7 +216,8 @@ pub(crate) fn open_and_append(path: &Path, mode: RecoveryMode) -> Result<Recover
 #[test]
 fn copied_directory_is_rejected_unless_accepted() {
     let dir = tempfile::tempdir().unwrap();
-    let (original, copied) = (dir.path().join("a"), dir.path().join("b"));
+    let original = dir.path().join("a");
+    let copied = dir.path().join("b");
     open_and_append(&original, RecoveryMode::Strict).unwrap();
     copy_directory(&original, &copied);
     open_and_append(&original, RecoveryMode::Strict).unwrap();
@@ -245,7 +246,8 @@ fn copied_directory_is_rejected_unless_accepted() {
 #[test]
 fn restored_backup_is_rejected_unless_accepted() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, backup) = (dir.path().join("log"), dir.path().join("backup"));
+    let log = dir.path().join("log");
+    let backup = dir.path().join("backup");
     for is_written_over in [false, true] {
         for is_open in [false, true] {
             let what = format!("written over {is_written_over}, copied while open {is_open}");
@@ -315,7 +317,8 @@ fn restored_older_copy_on_simulated_disk_is_rejected() {
 fn restored_file_system_snapshot_with_new_id_is_rejected() {
     let disk = SimulatedDisk::new(17);
     let open_on = |disk: &SimulatedDisk, number: Option<u64>, mode| {
-        let (plan, mut volume) = (FaultPlan::default(), Volume::default());
+        let plan = FaultPlan::default();
+        let mut volume = Volume::default();
         volume.number = number;
         plan.set_volume(volume);
         open_in(plan.over(disk.folder(DIRECTORY)), with_mode(mode))
@@ -351,7 +354,8 @@ fn restored_file_system_snapshot_with_new_id_is_rejected() {
 #[test]
 fn renumbering_file_system_is_named_in_error() {
     let (disk, _) = new_log(19, inline_config());
-    let (plan, mut volume) = (FaultPlan::default(), Volume::default());
+    let plan = FaultPlan::default();
+    let mut volume = Volume::default();
     volume.renumbers = true;
     plan.set_volume(volume);
     let directory = plan.over(disk.copied(20).folder(DIRECTORY));

@@ -16,7 +16,8 @@ pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
     let Some(running) = &member.running else {
         return Ok(());
     };
-    let (config, replica) = (&member.config, &running.replica);
+    let config = &member.config;
+    let replica = &running.replica;
     let caches = |index| replica.caches(index);
     let is_catching_up = has_unwritten_entries(replica.standing(), member.disk.outline(), caches);
     let in_flight = if is_catching_up {
@@ -25,7 +26,9 @@ pub(super) fn stepped<E: Engine>(member: &Member<E>) -> Checked {
         0
     };
     let cached_max = 2 * config.cache_bytes_max + IN_MEMORY_ONLY_BYTES_MAX + in_flight;
-    let (id, cached, warnings) = (member.id, replica.cached_bytes(), replica.notes().len());
+    let id = member.id;
+    let cached = replica.cached_bytes();
+    let warnings = replica.notes().len();
     require(
         cached <= cached_max,
         "memory stays within its budget",
@@ -73,7 +76,8 @@ mod tests {
     /// Returns a log with these entries, after a snapshot up to `upto`.
     fn summary_of(upto: u64, entries: &[u64]) -> LogSummary {
         let mut summary = LogSummary::default();
-        let (index, membership) = (Index(upto), Membership::default());
+        let index = Index(upto);
+        let membership = Membership::default();
         summary.replay(&Op::SnapshotMark(SnapshotMark {
             index,
             generation: GENERATION,
@@ -90,7 +94,9 @@ mod tests {
     }
 
     fn status(commit: u64, last: u64) -> EngineStatus {
-        let (role, generation, leader) = (Role::Follower, GENERATION, None);
+        let role = Role::Follower;
+        let generation = GENERATION;
+        let leader = None;
         EngineStatus {
             role,
             generation,

@@ -46,7 +46,8 @@ fn votes_are_durable<E: Engine>(
     let Some(status) = members[at].engine().map(Engine::standing) else {
         return Ok(());
     };
-    let (round, last) = (status.generation.round, status.last);
+    let round = status.generation.round;
+    let last = status.last;
     let highest_commit = members
         .iter()
         .filter_map(|member| Some(member.engine()?.standing().commit))
@@ -98,7 +99,9 @@ fn acknowledged_is_durable<E: Engine>(
         .snapshot
         .as_ref()
         .map_or(consensus_api::Index::ZERO, |mark| mark.index);
-    let (leader, matched, last) = (members[at].id, progress.matched, summary.last());
+    let leader = members[at].id;
+    let matched = progress.matched;
+    let last = summary.last();
     require(
         matched <= last.max(covered),
         "entries are durable before they are acknowledged",

@@ -27,7 +27,8 @@ impl Leaders {
             return Ok(());
         }
         self.by_generation.insert(generation, node);
-        let (mut first, mut last) = (generation, generation);
+        let mut first = generation;
+        let mut last = generation;
         if by_round {
             (first.node, last.node) = (NodeId(0), NodeId(u64::MAX));
         }

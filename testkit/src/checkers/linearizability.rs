@@ -53,7 +53,8 @@ fn check_by_position(history: &History) -> Checked {
 fn check_by_value(history: &History) -> Checked {
     let mut keys: BTreeMap<u64, Vec<Call>> = BTreeMap::new();
     for (op, operation) in history.operations() {
-        let (from, upto) = (operation.invoked.0, operation.answered.map(|time| time.0));
+        let from = operation.invoked.0;
+        let upto = operation.answered.map(|time| time.0);
         let call = match operation.result {
             Outcome::Wrote(_) => Call::write(from, upto, op),
             // The write may take effect at any later time, or never.

@@ -103,25 +103,22 @@ mod tests {
 
     #[test]
     fn logs_agreeing_on_common_entries_pass() {
-        let (one, two) = (
-            disk(&[(1, 1, b"a"), (2, 1, b"b"), (3, 3, b"c")]),
-            disk(&[(1, 1, b"a"), (2, 2, b"x")]),
-        );
+        let one = disk(&[(1, 1, b"a"), (2, 1, b"b"), (3, 3, b"c")]);
+        let two = disk(&[(1, 1, b"a"), (2, 2, b"x")]);
         assert_eq!(
             checked(&[one, two], false),
             Ok(()),
             "entries of different rounds may differ"
         );
-        let (whole, holed) = (disk(&[(1, 1, b"a"), (2, 1, b"b")]), disk(&[(2, 1, b"b")]));
+        let whole = disk(&[(1, 1, b"a"), (2, 1, b"b")]);
+        let holed = disk(&[(2, 1, b"b")]);
         assert_eq!(checked(&[whole, holed], true), Ok(()));
     }
 
     #[test]
     fn different_entries_at_same_index_and_round_fail() {
-        let (one, two) = (
-            disk(&[(1, 1, b"a"), (2, 1, b"b")]),
-            disk(&[(1, 1, b"a"), (2, 1, b"x")]),
-        );
+        let one = disk(&[(1, 1, b"a"), (2, 1, b"b")]);
+        let two = disk(&[(1, 1, b"a"), (2, 1, b"x")]);
         assert!(checked(&[one.clone(), two.clone()], false).is_err());
         assert!(checked(&[one, two], true).is_err(), "with holes or without");
     }
@@ -143,7 +140,8 @@ mod tests {
 
     #[test]
     fn appended_entries_and_replaced_disks_are_checked() {
-        let (mut matching, mut one) = (Matching::default(), disk(&[(1, 1, b"a")]));
+        let mut matching = Matching::default();
+        let mut one = disk(&[(1, 1, b"a")]);
         let grown = disk(&[(1, 1, b"a"), (2, 1, b"b")]);
         matching
             .check_new(NodeId(1), &one, false)

@@ -82,7 +82,8 @@ impl Memberships {
         let Some(disjoint) = disjoint else {
             return Ok(());
         };
-        let (index, next) = (entry.index, self.as_of(entry.index));
+        let index = entry.index;
+        let next = self.as_of(entry.index);
         let what = format!(
             "entry {index} makes {next:?} of {before:?}: {disjoint:?} decide without the others"
         );
@@ -157,7 +158,8 @@ impl Memberships {
             let mut newer = newer.filter_map(|entry| Membership::decode(&entry.body).ok());
             newer.any(|membership| membership.quorum_holds(&holds))
         };
-        let (upto, membership) = (&self.leader_commit, &self.leader_membership);
+        let upto = &self.leader_commit;
+        let membership = &self.leader_membership;
         committed.quorum_holds(&holds)
             || members
                 .iter()
@@ -350,7 +352,8 @@ mod tests {
 
     #[test]
     fn only_memberships_chosen_below_an_entry_count() {
-        let (initial_members, four) = (voters(&[1, 2, 3], &[]), voters(&[1, 2, 3, 4], &[]));
+        let initial_members = voters(&[1, 2, 3], &[]);
+        let four = voters(&[1, 2, 3, 4], &[]);
         let mut memberships = Memberships::new(initial_members.clone());
         let below = |memberships: &Memberships, entry_index, known: &[(u64, &Membership)]| {
             let known = known

@@ -210,7 +210,8 @@ impl<E: Engine> Checkers<E> {
         entry: &Entry,
         digest: u64,
     ) -> Checked {
-        let (member, fingerprint) = (&members[at], fingerprint(entry));
+        let member = &members[at];
+        let fingerprint = fingerprint(entry);
         if self.enabled.has(durability::NAME) {
             durability::applied(&self.memberships, members, member, entry.index, fingerprint)?;
         }

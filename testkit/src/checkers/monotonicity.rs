@@ -32,7 +32,8 @@ impl Monotonicity {
         let Some(engine) = member.engine() else {
             return Ok(());
         };
-        let (status, seen) = (engine.standing(), &mut self.seen[at]);
+        let status = engine.standing();
+        let seen = &mut self.seen[at];
         let applied = member
             .running
             .as_ref()

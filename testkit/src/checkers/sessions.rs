@@ -30,7 +30,8 @@ pub(super) fn unexpected_reply(
     request: &SessionRequest,
     reply: &Result<SessionAnswer, Error>,
 ) -> Checked {
-    let (opening, has_response) = (request.session.is_none(), request.answer.is_some());
+    let opening = request.session.is_none();
+    let has_response = request.answer.is_some();
     let is_expected = match reply {
         Ok(SessionAnswer::Opened(_)) => opening,
         Err(Error::OutcomeUnknown { .. }) => has_response || request.ended,

@@ -49,7 +49,8 @@ impl WipedMembers {
         let Some(engine) = member.engine().filter(|_| self.is_excluded(member)) else {
             return Ok(());
         };
-        let (summary, role) = (member.disk.outline(), engine.standing().role);
+        let summary = member.disk.outline();
+        let role = engine.standing().role;
         let is_empty =
             summary.snapshot.is_none() && summary.hard_state.is_none() && summary.runs().is_empty();
         let takes_part = !is_empty || matches!(role, Role::Leader | Role::Candidate);

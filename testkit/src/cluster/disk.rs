@@ -89,7 +89,8 @@ impl Disk {
             snapshot.as_ref().map(|(mark, _)| mark.index)
         };
         if newest(&opened.snapshot) < newest(&self.snapshot) {
-            let (found, expected) = (newest(&opened.snapshot), newest(&self.snapshot));
+            let found = newest(&opened.snapshot);
+            let expected = newest(&self.snapshot);
             return Err(StartFailure::Wrong(format!(
                 "the snapshot at {expected:?} was finished; found: {found:?}"
             )));

@@ -144,10 +144,8 @@ fn batches<D: DiskStateMachine>(
 ) -> Result<(), Broken> {
     let first = script.replica(subject, script.len())?;
     for entries in [1, 2, 5, script.len()] {
-        let (mut replica, who) = (
-            subject.start()?,
-            format!("a replica with batches of up to {entries} entries"),
-        );
+        let mut replica = subject.start()?;
+        let who = format!("a replica with batches of up to {entries} entries");
         script.apply(DETERMINISTIC, &mut replica, 0..script.len(), entries, &who)?;
         subject.require_same(
             &first,
@@ -178,10 +176,8 @@ fn failed_transactions<D: DiskStateMachine>(
             vec![9, 0, 0, 0].into(),
         );
         (damaged.index, damaged.generation) = (last.index.next(), last.generation);
-        let (mut replica, before) = (
-            script.replica(subject, first)?,
-            script.replica(subject, first)?,
-        );
+        let mut replica = script.replica(subject, first)?;
+        let before = script.replica(subject, first)?;
         require(
             replica.apply_all(&[batch, &[damaged]].concat()).is_err(),
             ATOMIC,
@@ -205,7 +201,8 @@ fn reopening<D: DiskStateMachine>(
     script: &Script,
     databases: &Databases<D>,
 ) -> Result<(), Broken> {
-    let (middle, who) = (script.len() / 2, "a database that was closed and opened");
+    let middle = script.len() / 2;
+    let who = "a database that was closed and opened";
     let replica = script.replica(subject, middle)?;
     subject.attempt("`flush` fails", || replica.erased().flush())?;
     let directory = directory_of(&replica);
@@ -234,7 +231,8 @@ fn crashes<D: DiskStateMachine>(
     databases: &Databases<D>,
     flushes: bool,
 ) -> Result<(), Broken> {
-    let (mut replica, step) = (subject.start()?, script.len().div_ceil(CRASHES_MAX));
+    let mut replica = subject.start()?;
+    let step = script.len().div_ceil(CRASHES_MAX);
     for first in (0..script.len()).step_by(step) {
         let end = script.len().min(first + step);
         script.apply(

@@ -92,7 +92,8 @@ impl<S: LogStorage> DrivenLog<S> {
         let recovered = attached.map_err(|error| {
             Broken::new(promise, format!("the log cannot be attached: {error}"))
         })?;
-        let (store, summary) = (recovered.store, recovered.outline);
+        let store = recovered.store;
+        let summary = recovered.outline;
         Ok(Self {
             log,
             promise,
@@ -132,7 +133,8 @@ impl<S: LogStorage> DrivenLog<S> {
         let report = wait(poll_fn(|cx| self.log.poll_durable(cx)));
         let report = report.and_then(|report| report.map_err(|error| error.to_string()));
         let seq = report.map_err(|what| {
-            let (durable, submitted) = (self.durable.0, self.submitted.0);
+            let durable = self.durable.0;
+            let submitted = self.submitted.0;
             Broken::new(
                 self.promise,
                 format!("durable up to {durable}, waiting for {submitted}: {what}"),
@@ -143,7 +145,8 @@ impl<S: LogStorage> DrivenLog<S> {
     }
 
     fn record_durable(&mut self, seq: WriteSeq) -> Result<(), Broken> {
-        let (durable, submitted) = (self.durable, self.submitted);
+        let durable = self.durable;
+        let submitted = self.submitted;
         require(seq >= durable && seq <= submitted, ORDERED, || {
             format!(
                 "{seq:?} was reported durable after {durable:?}, with {submitted:?} the last one submitted"

@@ -59,10 +59,8 @@ fn check_random_runs<E: Engine>(
     mut check: impl FnMut(&Workbench<E>) -> Result<(), Broken>,
 ) -> Result<(), Broken> {
     for seed in 0..SEEDS {
-        let (mut bench, mut random) = (
-            Workbench::<E>::new(3, options.clone(), seed),
-            Random::new(seed),
-        );
+        let mut bench = Workbench::<E>::new(3, options.clone(), seed);
+        let mut random = Random::new(seed);
         for _ in 0..CHOICES {
             let Some(choice) = bench.chance(&mut random, &bounds(crashes_max)) else {
                 break;
@@ -307,7 +305,8 @@ pub fn complete<E: Engine>(options: &E::Options) -> Result<(), Broken> {
         E::CAPABILITIES.membership_change,
     ];
     for (event, is_supported) in [transfer, change].into_iter().zip(is_supported) {
-        let (event_text, mut effects) = (format!("{event:?}"), Effects::new());
+        let event_text = format!("{event:?}");
+        let mut effects = Effects::new();
         engine.step(Time(2_000_000_000), event, &mut effects);
         let unsupported =
             |outcome: &Outcome| matches!(outcome, Outcome::Refused(Refusal::Unsupported(_)));

@@ -106,7 +106,8 @@ pub fn whole_batches<O: FnMut() -> S, S: LogStorage>(
     const ROUNDS: u64 = 60;
     let mut open = fresh();
     let mut log = DrivenLog::attach(open(), WHOLE_BATCHES)?;
-    let (concurrent_reader, ended) = (log.reader(), AtomicBool::new(false));
+    let concurrent_reader = log.reader();
+    let ended = AtomicBool::new(false);
     thread::scope(|scope| {
         let reading = scope.spawn(|| {
             let mut seen = 0;

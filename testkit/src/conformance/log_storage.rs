@@ -78,10 +78,8 @@ pub fn attached<O: FnMut() -> S, S: LogStorage>(
     let log = DrivenLog::attach(open(), ATTACHED)?;
     let before = (log.summary.clone(), log.entries()?);
     drop(log);
-    let (own_identity, other) = (
-        identity(),
-        ClusterName::new("another").expect("a name of 7 bytes"),
-    );
+    let own_identity = identity();
+    let other = ClusterName::new("another").expect("a name of 7 bytes");
     let foreign_identities = [
         (
             "another cluster",
@@ -345,7 +343,8 @@ pub(crate) fn check_prefix_of_batches<S: LogStorage>(
     batches: &[Batch],
     durable: usize,
 ) -> Result<usize, Broken> {
-    let (summary, entries) = (&log.summary, log.entries()?);
+    let summary = &log.summary;
+    let entries = log.entries()?;
     let difference = |count: usize| {
         Model::of(batches[..count].iter().flat_map(Batch::ops)).difference(summary, &entries)
     };
@@ -354,7 +353,8 @@ pub(crate) fn check_prefix_of_batches<S: LogStorage>(
         return Ok(count);
     }
     if let Some(count) = (0..durable).rev().find(holds) {
-        let (missing, total) = (count + 1, batches.len());
+        let missing = count + 1;
+        let total = batches.len();
         let what = format!(
             "batch {missing} of {total} was reported durable and is not there when the log is opened again"
         );

@@ -227,7 +227,8 @@ impl Script {
         &self,
         subject: &Subject<'_, S>,
     ) -> Result<(), Broken> {
-        let (first, end) = (self.first, self.len());
+        let first = self.first;
+        let end = self.len();
         for taken in [
             first,
             first + (end - first) / 3,
@@ -244,7 +245,8 @@ impl Script {
                 1,
                 "a replica that has taken a snapshot",
             )?;
-            let (mark, bytes) = (snapshot.mark.clone(), subject.write(snapshot)?);
+            let mark = snapshot.mark.clone();
+            let bytes = subject.write(snapshot)?;
             // A node restores a snapshot at its start, and over an older state when it lags.
             for applied in [0, first.midpoint(taken)] {
                 let mut restored = self.replica(subject, applied)?;

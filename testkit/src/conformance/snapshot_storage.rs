@@ -216,11 +216,9 @@ fn check_all_or_nothing<O: FnMut() -> S, S: LogStorage>(
     mut open: O,
     reopens: bool,
 ) -> Result<(), Broken> {
-    let (first, second, large) = (
-        contents(1, 5_000),
-        contents(2, 70_000),
-        contents(3, 3 * SNAPSHOT_CHUNK_BYTES_MAX / 2),
-    );
+    let first = contents(1, 5_000);
+    let second = contents(2, 70_000);
+    let large = contents(3, 3 * SNAPSHOT_CHUNK_BYTES_MAX / 2);
     let mut snapshots = Snapshots::open(open(), ALL_OR_NOTHING)?;
     snapshots.expect_none("on a new storage")?;
     let writer = snapshots.begin(5, &first)?;
@@ -276,10 +274,8 @@ fn check_newest_wins<O: FnMut() -> S, S: LogStorage>(
         10,
         &contents(10, 300),
     )?;
-    let (older, newer) = (
-        snapshots.begin(20, &contents(20, 100))?,
-        snapshots.begin(30, &contents(30, 0))?,
-    );
+    let older = snapshots.begin(20, &contents(20, 100))?;
+    let newer = snapshots.begin(30, &contents(30, 0))?;
     snapshots.finish(newer)?;
     snapshots.finish(older)?;
     snapshots.expect("after 30 was finished before 20", 30, &contents(30, 0))?;
@@ -307,7 +303,8 @@ fn check_resumable<O: FnMut() -> S, S: LogStorage>(
     reopens: bool,
 ) -> Result<(), Broken> {
     let large = 5 * SNAPSHOT_CHUNK_BYTES_MAX / 2;
-    let (first, other) = (contents(1, large), contents(2, large));
+    let first = contents(1, large);
+    let other = contents(2, large);
     let mut snapshots = Snapshots::open(open(), RESUMABLE)?;
     drop(snapshots.receive(5, 7, &first, large / 2)?);
     snapshots.expect_none("with a partly received snapshot")?;

@@ -63,7 +63,8 @@ fn has_same_state<S: StateMachine>(
             .map(|()| Bytes::from(bytes))
     };
     let encode_again = || {
-        let (mut copy, mut bytes) = (make(), Vec::new());
+        let mut copy = make();
+        let mut bytes = Vec::new();
         one.machine()
             .snapshot_at(version)
             .write_to(&mut bytes)
@@ -88,20 +89,16 @@ pub fn deterministic<S: StateMachine>(
     commands: &impl Fn() -> Vec<S::Command>,
 ) -> Result<(), Broken> {
     with_script(DETERMINISTIC, make, commands(), |subject, script| {
-        let (one, other) = (
-            script.replica(subject, script.len())?,
-            script.replica(subject, script.len())?,
-        );
+        let one = script.replica(subject, script.len())?;
+        let other = script.replica(subject, script.len())?;
         subject.require_same(&one, &other, "the same commands lead to two states")?;
         let into_second = SystemTime::UNIX_EPOCH
             .elapsed()
             .unwrap_or_default()
             .subsec_millis();
         thread::sleep(Duration::from_millis(1001 - u64::from(into_second)));
-        let (mut later, who) = (
-            subject.start()?,
-            "a replica that runs later and on another thread",
-        );
+        let mut later = subject.start()?;
+        let who = "a replica that runs later and on another thread";
         let runtime = tokio::runtime::Handle::try_current().ok();
         let apply = || {
             let _guard = runtime.as_ref().map(tokio::runtime::Handle::enter);

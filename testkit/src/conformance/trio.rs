@@ -154,7 +154,8 @@ impl<T: Transport> Trio<T> {
         timeout: Duration,
         holds: impl Fn(&Self) -> bool,
     ) -> Result<bool, Broken> {
-        let (mut waited, mut polled_at) = (Duration::ZERO, Instant::now());
+        let mut waited = Duration::ZERO;
+        let mut polled_at = Instant::now();
         poll_fn(|cx| {
             self.ticker.register(cx);
             waited += polled_at.elapsed().min(POLL_GAP_MAX);
@@ -189,7 +190,8 @@ impl<T: Transport> Trio<T> {
                     .iter()
                     .any(|sent| sent.0 == from.0 && sent.1 == to && sent.2 == frame);
                 require(known, INTEGRITY, || {
-                    let (head, body) = (frame.head.len(), frame.body.len());
+                    let head = frame.head.len();
+                    let body = frame.body.len();
                     format!(
                         "node {to} got a frame of {head} and {body} bytes from node {from}, but node {from} sent no such frame"
                     )
@@ -231,7 +233,9 @@ impl<T: Transport> Trio<T> {
                 return Ok(());
             }
         }
-        let (head, body, wait) = (frame.head.len(), frame.body.len(), TIMEOUT.as_secs());
+        let head = frame.head.len();
+        let body = frame.body.len();
+        let wait = TIMEOUT.as_secs();
         let what = format!(
             "a frame of {head} and {body} bytes, sent again and again, did not get from node {from} to node {to} within {wait} s"
         );

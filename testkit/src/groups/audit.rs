@@ -184,7 +184,8 @@ impl<S: GroupStorage> GroupStorage for Audited<S> {
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
-        let (models, removal) = (self.auditor.models.clone(), self.storage.remove(group));
+        let models = self.auditor.models.clone();
+        let removal = self.storage.remove(group);
         models
             .lock()
             .logs
@@ -260,7 +261,8 @@ impl<L: LogStorage> LogStorage for AuditedLog<L> {
     type Reader = L::Reader;
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
-        let (recovered, reader) = (self.log.attach(identity)?, self.log.reader());
+        let recovered = self.log.attach(identity)?;
+        let reader = self.log.reader();
         let entries = expect_ready(reader.read(Index(1)..Index(u64::MAX), usize::MAX));
         let found = Image::of(recovered.outline.clone(), entries?);
         let violation = self

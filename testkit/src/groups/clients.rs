@@ -19,11 +19,9 @@ const GRACE: Duration = Duration::from_millis(500);
 impl<E: Engine> Service<E> {
     /// Writes a new command with `bytes` bytes of padding.
     pub(super) async fn write(&self, group: GroupId, bytes: usize) -> Result<(), Error> {
-        let (replica, process, state) = (
-            self.replica(group).ok_or_else(no_replica_error)?,
-            self.process(),
-            &self.auditor.state,
-        );
+        let replica = self.replica(group).ok_or_else(no_replica_error)?;
+        let process = self.process();
+        let state = &self.auditor.state;
         let command = state
             .lock()
             .group(group)
@@ -59,17 +57,16 @@ impl<E: Engine> Service<E> {
 
     /// Reads the last write of every key. `level` must be `Linearizable` or `Lease`.
     pub(super) async fn read(&self, group: GroupId, level: ReadLevel) -> Result<(), Error> {
-        let (replica, invoked) = (
-            self.replica(group).ok_or_else(no_replica_error)?,
-            self.process().stamp(),
-        );
+        let replica = self.replica(group).ok_or_else(no_replica_error)?;
+        let invoked = self.process().stamp();
         let latest = self
             .await_response(
                 group,
                 replica.read_at(level, |machine| machine.ledger.latest.clone()),
             )
             .await?;
-        let (answered, mut state) = (self.process().stamp(), self.auditor.state.lock());
+        let answered = self.process().stamp();
+        let mut state = self.auditor.state.lock();
         state.findings.count(if level == ReadLevel::Lease {
             "lease reads answered"
         } else {
@@ -102,7 +99,9 @@ impl<E: Engine> Service<E> {
         group: GroupId,
         request: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        let (process, state, mut request) = (self.process(), &self.auditor.state, pin!(request));
+        let process = self.process();
+        let state = &self.auditor.state;
+        let mut request = pin!(request);
         state.lock().group(group).busy_at = process.now();
         // Use 2 separate timeouts: after a pause of the process, the first expires before the replica has been polled.
         for limit in [self.request_deadline, GRACE] {

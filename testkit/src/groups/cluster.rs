@@ -40,19 +40,19 @@ impl<E: Engine> Cluster<E> {
         let state = Shared::new(ClusterState::new(&plan));
         let models: Vec<Shared<LogModels>> =
             (0..=plan.setup.nodes).map(|_| Shared::default()).collect();
-        let (shared_state, host_config, config) =
-            (state.clone(), plan.host_config, plan.config.clone());
+        let shared_state = state.clone();
+        let host_config = plan.host_config;
+        let config = plan.config.clone();
         let program = move |boot: Boot<D::Storage>| {
-            let (process, models) = (
-                boot.process.clone(),
-                models[boot.process.id().0 as usize].clone(),
-            );
+            let process = boot.process.clone();
+            let models = models[boot.process.id().0 as usize].clone();
             let auditor = Auditor {
                 process,
                 state: shared_state.clone(),
                 models,
             };
-            let (config, options) = (config.clone(), options.clone());
+            let config = config.clone();
+            let options = options.clone();
             async move {
                 let booted = Service::boot(boot, auditor.clone(), host_config, config, options);
                 Ok(booted.inspect_err(|error| {
@@ -62,8 +62,9 @@ impl<E: Engine> Cluster<E> {
         };
         let simulation = Simulation::new(plan.setup.clone(), disk, program);
         let timeout = plan.config.election_timeout_max;
-        let (leaderships, views, replacements) =
-            (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let leaderships = BTreeMap::new();
+        let views = BTreeMap::new();
+        let replacements = BTreeMap::new();
         Self {
             simulation,
             plan,
@@ -347,10 +348,8 @@ impl<E: Engine> Cluster<E> {
             if before.map(summary) == Some(summary(replica)) {
                 continue;
             }
-            let (role, quiescence) = (
-                role.as_str(),
-                if resting.is_some() { ", quiescent" } else { "" },
-            );
+            let role = role.as_str();
+            let quiescence = if resting.is_some() { ", quiescent" } else { "" };
             let leader = leader.map_or("none".to_owned(), |leader| leader.to_string());
             let text = format!(
                 "group {group}: node {node} is {role} at {generation}, leader {leader}, commit {commit}{quiescence}"

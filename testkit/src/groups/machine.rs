@@ -24,7 +24,9 @@ impl StateMachine for Machine {
     type Snapshot = <Ledger as StateMachine>::Snapshot;
 
     fn apply(&mut self, at: ApplyContext, command: Self::Command) -> Self::Response {
-        let (group, node, number) = (self.group, self.node, command.0);
+        let group = self.group;
+        let node = self.node;
+        let number = command.0;
         let response = self.ledger.apply(at, command);
         let is_durable = self.models.lock().holds(group, at.index);
         let mut state = self.state.lock();

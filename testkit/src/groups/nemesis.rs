@@ -106,7 +106,8 @@ impl<E: Engine> Cluster<E> {
             cluster.run_fault_phase();
             cluster.finish();
         });
-        let (simulated, state) = (self.simulation.now(), self.state.lock());
+        let simulated = self.simulation.now();
+        let state = self.state.lock();
         let law = state
             .findings
             .violations()
@@ -132,7 +133,8 @@ impl<E: Engine> Cluster<E> {
     /// load on the other groups nor the times of the other faults, which lets [`shrink`](super::shrink) keep a failure.
     fn run_fault_phase(&mut self) {
         let root = Random::new(self.plan.setup.seed);
-        let (rounds, faults) = (&mut root.stream("rounds", 0), &mut root.stream("storm", 0));
+        let rounds = &mut root.stream("rounds", 0);
+        let faults = &mut root.stream("storm", 0);
         let mut loads = BTreeMap::<GroupId, (LoadPeriod, Random)>::new();
         let mut fault_at = Duration::from_millis(faults.below(3000));
         while self.simulation.now() < self.plan.duration {
@@ -210,7 +212,8 @@ impl<E: Engine> Cluster<E> {
         } else {
             Duration::from_millis(millis)
         };
-        let (machine_faults, group_faults) = (&self.plan.faults, &self.plan.group_faults);
+        let machine_faults = &self.plan.faults;
+        let group_faults = &self.plan.group_faults;
         let drawn = rng.below((machine_faults.len() + group_faults.len()) as u64) as usize;
         if let Some(&fault) = machine_faults.get(drawn) {
             let node = rng.between(1, self.plan.setup.nodes);

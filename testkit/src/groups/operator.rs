@@ -28,7 +28,8 @@ impl<E: Engine> Cluster<E> {
         duration: Duration,
         shuts_down: bool,
     ) {
-        let (node, group) = (node.into(), group.into());
+        let node = node.into();
+        let group = group.into();
         self.hold(node, group, duration);
         self.simulation.spawn(node, move |service, _| async move {
             if let Some(replica) = service.release(group).filter(|_| shuts_down) {
@@ -39,11 +40,9 @@ impl<E: Engine> Cluster<E> {
 
     /// Prevents the start of a replica for `duration`, or until the recovery phase. A running replica is not affected.
     pub fn hold(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>, duration: Duration) {
-        let (node, group, until) = (
-            node.into(),
-            group.into(),
-            self.simulation.now().saturating_add(duration),
-        );
+        let node = node.into();
+        let group = group.into();
+        let until = self.simulation.now().saturating_add(duration);
         self.simulation.log(format_args!(
             "group {group}: node {node} is held down for {duration:?}"
         ));
@@ -60,7 +59,9 @@ impl<E: Engine> Cluster<E> {
         group: impl Into<GroupId>,
         duration: Duration,
     ) {
-        let (node, group, until) = (node.into(), group.into(), self.simulation.now() + duration);
+        let node = node.into();
+        let group = group.into();
+        let until = self.simulation.now() + duration;
         self.simulation.log(format_args!(
             "group {group}: the log of node {node} stalls for {duration:?}"
         ));
@@ -107,7 +108,8 @@ impl<E: Engine> Cluster<E> {
 
     /// Removes a replica's log without a membership change. The replica then restarts with an empty log.
     pub fn lose(&mut self, node: impl Into<NodeId>, group: impl Into<GroupId>) {
-        let (node, group) = (node.into(), group.into());
+        let node = node.into();
+        let group = group.into();
         let placement = self.state.lock().group(group).placements.remove(&node);
         let removal = self.simulation.spawn(node, move |service, _| async move {
             service.remove(group).await

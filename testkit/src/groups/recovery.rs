@@ -68,7 +68,8 @@ impl<E: Engine> Cluster<E> {
             .collect();
         self.run_until(CONVERGENCE_MAX, |_| reads.iter().all(Task::is_over));
         for (((group, node), write), read) in placements.into_iter().zip(writes).zip(reads) {
-            let (status, mut state) = (self.status(node, group), self.state.lock());
+            let status = self.status(node, group);
+            let mut state = self.state.lock();
             let violations = match write.take().and(read.take()) {
                 Some(ledger) => state.group(group).history.check_responses(&ledger),
                 None => vec![(

@@ -68,12 +68,14 @@ impl Replacement {
         if self.step == Step::Done || self.task.as_ref().is_some_and(|task| !task.is_over()) {
             return;
         }
-        let (goal, mut state) = (self.goal, state.lock());
+        let goal = self.goal;
+        let mut state = state.lock();
         if self.task.take().and_then(|task| task.take()) == Some(true) {
             simulation.log(format_args!("{goal:?}: {:?} is done", self.step));
             self.complete_step(&mut state);
         }
-        let (group, step) = (state.group(goal.group), self.step);
+        let group = state.group(goal.group);
+        let step = self.step;
         group.is_changing = step != Step::Done;
         self.attempts += 1;
         let node = match step {

@@ -63,8 +63,9 @@ impl<E: Engine> Service<E> {
             .config(host_config.rests(quiesces))
             .group_config(config)
             .start()?;
-        let (replicas, stopping, options) =
-            (Shared::default(), Shared::default(), Shared::new(options));
+        let replicas = Shared::default();
+        let stopping = Shared::default();
+        let options = Shared::new(options);
         let service = Self {
             host,
             quiesces,
@@ -118,10 +119,8 @@ impl<E: Engine> Service<E> {
             state,
             models,
         } = self.auditor.clone();
-        let (node, initial_members) = (
-            process.id(),
-            state.lock().group(group).initial_members.clone(),
-        );
+        let node = process.id();
+        let initial_members = state.lock().group(group).initial_members.clone();
         let placement = state.lock().placement(group, node).copied();
         let Some(placement) =
             placement.filter(|placement| placement.start_not_before <= process.now())
@@ -167,8 +166,10 @@ impl<E: Engine> Service<E> {
 
 impl<E: Engine> Clone for Service<E> {
     fn clone(&self) -> Self {
-        let (host, auditor) = (self.host.clone(), self.auditor.clone());
-        let (replicas, stopping) = (self.replicas.clone(), self.stopping.clone());
+        let host = self.host.clone();
+        let auditor = self.auditor.clone();
+        let replicas = self.replicas.clone();
+        let stopping = self.stopping.clone();
         Self {
             host,
             auditor,

@@ -55,7 +55,8 @@ pub(super) fn without(group: GroupId, frame: Frame) -> Option<Frame> {
 /// Returns the group of each message in a bundle, with the offset of the group number in the head. Returns `None` for a frame of group 0,
 /// which is not bundled.
 fn addresses(frame: &Frame) -> Option<Vec<(GroupId, usize)>> {
-    let (mut rest, mut found) = (frame.head.clone(), Vec::new());
+    let mut rest = frame.head.clone();
+    let mut found = Vec::new();
     rest.try_get_u8().ok().filter(|kind| *kind == BUNDLE)?;
     while let Ok(kind) = rest.try_get_u8() {
         let skipped = match kind {

@@ -119,10 +119,8 @@ impl Timer for SimulatedTimer {
             return Poll::Ready(());
         }
         if deadline != Time::MAX {
-            let (at, wake) = (
-                self.clock.true_time(deadline),
-                Event::Wake(cx.waker().clone()),
-            );
+            let at = self.clock.true_time(deadline);
+            let wake = Event::Wake(cx.waker().clone());
             self.slot = Some(self.clock.scheduler.lock().queue.schedule_at(at, wake));
         }
         Poll::Pending

@@ -134,14 +134,12 @@ impl<S: GroupStorage> GroupStorage for SlowStorage<S> {
         if !self.waker.is_woken.swap(false, Ordering::Relaxed) {
             return Ok(());
         }
-        let (
-            now,
-            DiskState {
-                stalled_until,
-                had_fault,
-                ..
-            },
-        ) = (self.process.now(), *self.process.disk_state.lock());
+        let now = self.process.now();
+        let DiskState {
+            stalled_until,
+            had_fault,
+            ..
+        } = *self.process.disk_state.lock();
         let due = self
             .due
             .unwrap_or_else(|| now + self.latency.draw(&mut self.rng));

@@ -158,7 +158,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Drops all frames between 2 machines, in both directions.
     pub fn sever(&mut self, one: impl Into<NodeId>, other: impl Into<NodeId>) {
-        let (one, other) = (one.into(), other.into());
+        let one = one.into();
+        let other = other.into();
         self.cut(one, other);
         self.cut(other, one);
     }
@@ -191,7 +192,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
 
     /// Stalls a disk: it completes no write for `duration`.
     pub fn stall_disk(&mut self, node: impl Into<NodeId>, duration: Duration) {
-        let (node, until) = (node.into(), self.now().saturating_add(duration));
+        let node = node.into();
+        let until = self.now().saturating_add(duration);
         self.log_event(
             Kind::Fault,
             node,
@@ -351,7 +353,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     /// Injects one fault for `duration`. A fault that affects a single machine affects `node`.
     pub fn inject_for(&mut self, node: impl Into<NodeId>, fault: Fault, duration: Duration) {
         self.scheduler.lock().faults.resume();
-        let (node, until) = (node.into(), self.now().saturating_add(duration));
+        let node = node.into();
+        let until = self.now().saturating_add(duration);
         match fault {
             Fault::Crash => self.crash_during_write(node, End::PowerLoss, duration),
             Fault::Kill => self.crash_during_write(node, End::Kill, duration),
@@ -418,7 +421,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     fn inject_network_burst(&mut self, until: Duration) {
         let rng = &mut self.rng;
         let mut odds = || rng.choose([0, 2, 5, 20]);
-        let (lost_one_in, doubled_one_in, late_one_in) = (odds(), odds(), odds());
+        let lost_one_in = odds();
+        let doubled_one_in = odds();
+        let late_one_in = odds();
         let delay = Duration::ZERO..=skewed(rng, Duration::from_millis(100));
         let lateness_max = self.setup.fault_duration_max;
         let burst = NetworkFaults {

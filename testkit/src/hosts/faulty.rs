@@ -80,11 +80,9 @@ impl<S: GroupStorage> GroupStorage for Faulty<S> {
     }
 
     fn remove(&mut self, group: GroupId) -> LogRemoval {
-        let (replica_faults, node, removal) = (
-            self.replica_faults.clone(),
-            self.process.id(),
-            self.inner.remove(group),
-        );
+        let replica_faults = self.replica_faults.clone();
+        let node = self.process.id();
+        let removal = self.inner.remove(group);
         replica_faults.0.lock().keep_last_frames(node, group);
         replica_faults.with_work(node, |work| {
             work.writing.retain(|other| *other != group);

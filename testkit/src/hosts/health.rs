@@ -26,7 +26,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let Some(running) = &machine.running else {
             return Health::Down;
         };
-        let (now, disk) = (self.now(), *machine.disk_state.lock());
+        let now = self.now();
+        let disk = *machine.disk_state.lock();
         let is_disk_bad = now < disk.faulty_until.max(disk.stalled_until) || disk.has_pending_crash;
         if now < running.paused_until {
             Health::Paused

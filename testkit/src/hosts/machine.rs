@@ -152,7 +152,8 @@ impl<A> Machine<A> {
             skew_millis,
             bound: setup.wall_bound,
         };
-        let (disk_state, wall) = (Shared::default(), Shared::new(normal_wall));
+        let disk_state = Shared::default();
+        let wall = Shared::new(normal_wall);
         Self {
             installation,
             disk_state,

@@ -211,7 +211,8 @@ impl Sockets {
 
     /// Puts a frame into its receiver's inbox. Drops the frame if the link was cut meanwhile, the receiver is down, or the inbox is full.
     pub(super) fn deliver(&mut self, packet: Packet) {
-        let (from, to) = (packet.from, packet.to);
+        let from = packet.from;
+        let to = packet.to;
         let rejection = match self.ports.get(&to) {
             None => Some(DropCause::ReceiverDown),
             Some(_) if self.is_cut(from, to) => Some(DropCause::Cut),
@@ -289,7 +290,8 @@ impl SimulatedTransport {
 impl Transport for SimulatedTransport {
     fn attach(&mut self, identity: &Identity) -> Result<(), TransportError> {
         if identity.node != self.node {
-            let (own, other) = (self.node, identity.node);
+            let own = self.node;
+            let other = identity.node;
             return Err(TransportError(format!(
                 "node {other} was started on machine {own}; use `Process::id`"
             )));

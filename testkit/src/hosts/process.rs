@@ -128,8 +128,9 @@ impl Process {
 
     /// Returns the output of `work`, or `None` if `work` takes longer than `limit` on the process's clock.
     pub async fn timeout<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-        let (deadline, mut timer, mut work) =
-            (self.clock.now() + limit, self.clock.timer(), pin!(work));
+        let deadline = self.clock.now() + limit;
+        let mut timer = self.clock.timer();
+        let mut work = pin!(work);
         poll_fn(|cx| match work.as_mut().poll(cx) {
             Poll::Ready(done) => Poll::Ready(Some(done)),
             Poll::Pending => timer.poll_until(cx, deadline).map(|()| None),

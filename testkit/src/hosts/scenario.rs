@@ -35,7 +35,8 @@ pub trait Scenario: Sized {
     /// Runs until `holds` returns true, but for at most `limit`. `holds` is called after each check.
     /// Returns its last result.
     fn run_until(&mut self, limit: Duration, mut holds: impl FnMut(&mut Self) -> bool) -> bool {
-        let (end, interval) = (self.simulation().now() + limit, self.poll_interval());
+        let end = self.simulation().now() + limit;
+        let interval = self.poll_interval();
         loop {
             self.step();
             let left = end.saturating_sub(self.simulation().now());

@@ -72,7 +72,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         P: Fn(Boot<D::Storage>) -> F + 'static,
         F: Future<Output = Result<A, BootError>> + Send + 'static,
     {
-        let (root, program) = (Random::new(setup.seed), Rc::new(program));
+        let root = Random::new(setup.seed);
+        let program = Rc::new(program);
         let nodes: Vec<NodeId> = (1..=setup.nodes).map(NodeId).collect();
         let scheduler = Shared::new(Scheduler::new(&setup));
         let network = Network::new(setup.weather.link_model(), root.stream("network", 0));
@@ -86,7 +87,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             (*node, Machine::new(Box::new(installed), &setup, &mut rng))
         };
         let machines = nodes.iter().map(machine).collect();
-        let (rng, poll_rng) = (root.stream("faults", 0), root.stream("turns", 0));
+        let rng = root.stream("faults", 0);
+        let poll_rng = root.stream("turns", 0);
         let mut simulation = Self {
             setup,
             scheduler,
@@ -262,8 +264,9 @@ impl<A: Clone + Send + 'static> Simulation<A> {
     {
         let result = Shared::new(None);
         let handle = self.machine(node.into()).running.as_ref().map(|running| {
-            let (app, process, result) =
-                (running.app.clone(), running.process.clone(), result.clone());
+            let app = running.app.clone();
+            let process = running.process.clone();
+            let result = result.clone();
             running.executor.spawn(Box::pin(async move {
                 let app = loop {
                     let started = app.lock().clone();
@@ -290,7 +293,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         T: Send + 'static,
         F: Future<Output = T> + Send + 'static,
     {
-        let (node, timeout) = (node.into(), self.setup.patience);
+        let node = node.into();
+        let timeout = self.setup.patience;
         let task = self.spawn(node, work);
         if !self.run_until(timeout, |_| task.is_over()) {
             self.fail(format!(
@@ -307,16 +311,16 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             return;
         }
         self.log_event(Kind::Start, node, format_args!("node {node} starts"));
-        let (setup, scheduler, sockets) = (
-            self.setup.clone(),
-            self.scheduler.clone(),
-            self.sockets.clone(),
-        );
-        let (now, machine) = (self.now(), self.machine(node));
+        let setup = self.setup.clone();
+        let scheduler = self.scheduler.clone();
+        let sockets = self.sockets.clone();
+        let now = self.now();
+        let machine = self.machine(node);
         let faulty_until = machine.disk_state.lock().faulty_until;
         machine.disk_state.lock().had_fault = now < faulty_until;
         machine.starts += 1;
-        let (incarnation, poll_state) = (machine.starts, Shared::default());
+        let incarnation = machine.starts;
+        let poll_state = Shared::default();
         let mut rng = Random::new(setup.seed)
             .stream("process", node.0)
             .stream("life", incarnation);
@@ -337,7 +341,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
             disk_state,
             exit: Shared::default(),
         };
-        let (executor, app) = (Executor::new(poll_state), Shared::new(None));
+        let executor = Executor::new(poll_state);
+        let app = Shared::new(None);
         let runtime_guard = executor.handle().enter();
         let transport = SimulatedTransport {
             sockets,
@@ -347,7 +352,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let starting = machine
             .installation
             .boot(process.clone(), transport, &setup);
-        let (exiting_process, started) = (process.clone(), app.clone());
+        let exiting_process = process.clone();
+        let started = app.clone();
         executor.spawn(Box::pin(async move {
             match async { starting?.await }.await {
                 Ok(app) => *started.lock() = Some(app),
@@ -449,7 +455,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
                 self.crash_if_pending(node);
             }
             Event::DiskFaultEnd(node) => {
-                let (now, machine) = (self.now(), self.machine(node));
+                let now = self.now();
+                let machine = self.machine(node);
                 if machine.disk_state.lock().faulty_until <= now {
                     machine.installation.cancel_faults();
                 }
@@ -470,7 +477,8 @@ impl<A: Clone + Send + 'static> Simulation<A> {
         let Some(running) = machine.unpaused(now) else {
             return;
         };
-        let (result, exit) = (running.executor.run(), running.process.exit.lock().take());
+        let result = running.executor.run();
+        let exit = running.process.exit.lock().take();
         if let Err(what) = result {
             self.fail(format_args!("node {node} {what}"));
         }

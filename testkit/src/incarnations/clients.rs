@@ -65,7 +65,8 @@ impl Replica {
             acknowledged: sequence,
         };
         let reply = self.node.propose_in_session(op, bytes.freeze()).await;
-        let (mut world, is_survivor) = (world.lock(), opened_in != self.incarnation);
+        let mut world = world.lock();
+        let is_survivor = opened_in != self.incarnation;
         match reply {
             Ok((_, SessionAnswer::Answered(response))) => {
                 let response =
@@ -137,7 +138,8 @@ impl Replica {
         };
         let mut changes = self.node.resume_changes(consumer.cursor);
         let next = changes.next().await;
-        let (mut world, is_own) = (world.lock(), consumer.incarnation == self.incarnation);
+        let mut world = world.lock();
+        let is_own = consumer.incarnation == self.incarnation;
         let expected = world.histories[self.incarnation].value_at(consumer.values);
         let advanced = match next {
             Ok(change) if is_own && Some(change.command) == expected => {

@@ -45,17 +45,16 @@ impl<S: GroupStorage> Tool<S> {
             .drive(snapshots.latest())
             .await?
             .ok_or("there is no snapshot")?;
-        let (mark, mut bytes) = (snapshot.mark().clone(), Vec::new());
+        let mark = snapshot.mark().clone();
+        let mut bytes = Vec::new();
         while (bytes.len() as u64) < snapshot.len() {
             let chunk = self
                 .drive(snapshot.read_at(bytes.len() as u64, SNAPSHOT_CHUNK_BYTES_MAX))
                 .await?;
             bytes.extend_from_slice(&chunk);
         }
-        let (index, mut applier) = (
-            mark.index,
-            Applier::new(Values::default(), mark.membership.clone()),
-        );
+        let index = mark.index;
+        let mut applier = Applier::new(Values::default(), mark.membership.clone());
         applier
             .restore(mark, &mut &bytes[..])
             .map_err(|failure| failure.0)?;
@@ -74,7 +73,9 @@ impl<S: GroupStorage> Tool<S> {
     ) -> Result<(), BootError> {
         let removal = self.storage.remove(GROUP);
         self.drive(removal).await?;
-        let (mut log, index, generation) = (self.log()?, backup.index, Generation::ZERO);
+        let mut log = self.log()?;
+        let index = backup.index;
+        let generation = Generation::ZERO;
         let mark = SnapshotMark {
             index,
             generation,

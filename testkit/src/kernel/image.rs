@@ -23,7 +23,8 @@ impl Image {
             watermark,
             ..
         } = summary;
-        let (hard_state, snapshot) = (summary.hard_state.clone(), summary.snapshot.clone());
+        let hard_state = summary.hard_state.clone();
+        let snapshot = summary.snapshot.clone();
         let entries = entries
             .into_iter()
             .map(|entry| (entry.index, entry))

@@ -212,7 +212,10 @@ impl Network {
     ) -> Result<(), DropCause> {
         self.counts.sent += 1;
         self.bytes_sent += outgoing.frame.len() as u64;
-        let (now, id, from, to) = (queue.now(), self.counts.sent, outgoing.from, outgoing.to);
+        let now = queue.now();
+        let id = self.counts.sent;
+        let from = outgoing.from;
+        let to = outgoing.to;
         journal.frame_sent(now, from, to, id, &outgoing.frame);
         let arrivals = self.draw_arrivals(queue.elapsed(), &outgoing);
         let arrivals = arrivals
@@ -297,10 +300,8 @@ impl Network {
                 let last = &mut link.last_arrivals[outgoing.lane as usize];
                 *last = (now + Resolution::Nanos.uniform(random, &model.delay)).max(*last);
                 let in_order = *last;
-                let (is_late, is_duplicated) = (
-                    random.one_in(model.late_one_in),
-                    random.one_in(model.duplicate_one_in),
-                );
+                let is_late = random.one_in(model.late_one_in);
+                let is_duplicated = random.one_in(model.duplicate_one_in);
                 let mut late = || {
                     let arrival = in_order + skewed(random, model.late_max);
                     counts.delayed += 1;

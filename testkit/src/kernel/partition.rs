@@ -25,7 +25,8 @@ pub(crate) fn any_shape(
     random: &mut Random,
 ) -> (&'static str, Vec<DirectedLink>) {
     let count = nodes.len();
-    let (shape, chosen) = (random.below(6), random.below(count as u64) as usize);
+    let shape = random.below(6);
+    let chosen = random.below(count as u64) as usize;
     let side: Vec<bool> = nodes.iter().map(|_| random.one_in(2)).collect();
     match shape {
         0 => ("halves", links_where(nodes, |i, j| side[i] != side[j])),

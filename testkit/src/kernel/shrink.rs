@@ -61,7 +61,8 @@ impl<P, V, F: FnMut(&P) -> Option<V>> Shrinker<P, V, F> {
     ) {
         for width in [32, 16, 8, 4, 2, 1] {
             for first in (0..u64::BITS).step_by(width) {
-                let (skip, block) = (get(&self.plan), ((1 << width) - 1) << first);
+                let skip = get(&self.plan);
+                let block = ((1 << width) - 1) << first;
                 if skip & block != block {
                     self.attempt(with_value(&self.plan, skip | block));
                 }

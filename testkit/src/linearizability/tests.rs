@@ -123,7 +123,8 @@ fn brute_force(calls: &[Call], left: &mut Vec<usize>, value: Option<u64>) -> boo
 #[test]
 fn small_histories_match_brute_force() {
     let mut random = Random::new(1);
-    let (mut good, mut bad) = (0, 0);
+    let mut good = 0;
+    let mut bad = 0;
     for _ in 0..4000 {
         let count = random.between(2, 7);
         let calls: Vec<Call> = (0..count)
@@ -150,7 +151,8 @@ fn small_histories_match_brute_force() {
 /// Returns a linearizable history of `count` calls by `clients` concurrent clients.
 fn recorded(count: u64, clients: u64, random: &mut Random) -> Vec<Call> {
     let mut calls = Vec::new();
-    let (mut value, mut free) = (None, vec![0; clients as usize]);
+    let mut value = None;
+    let mut free = vec![0; clients as usize];
     let mut now = 0;
     for op in 0..count {
         now += random.below(3);
@@ -158,10 +160,8 @@ fn recorded(count: u64, clients: u64, random: &mut Random) -> Vec<Call> {
         let from = now.max(free[client]);
         // The call takes effect at `now`, or when its client is free.
         now = from;
-        let (invoked, answered) = (
-            from.saturating_sub(random.below(4)).max(free[client]),
-            from + random.below(8),
-        );
+        let invoked = from.saturating_sub(random.below(4)).max(free[client]);
+        let answered = from + random.below(8);
         free[client] = answered + 1;
         if random.one_in(2) {
             value = Some(op);
@@ -181,13 +181,11 @@ fn history_of_10_000_calls_is_checked() {
         let mut calls = recorded(10_000, 8, &mut random);
         assert_eq!(check(&calls), Ok(()));
         // Adds a stale read of the first written value.
-        let (first, last) = (
-            calls
-                .iter()
-                .find(|call| matches!(call.action, Action::Write(_)))
-                .copied(),
-            calls.len() - 1,
-        );
+        let first = calls
+            .iter()
+            .find(|call| matches!(call.action, Action::Write(_)))
+            .copied();
+        let last = calls.len() - 1;
         let Some(Call {
             action: Action::Write(old),
             ..

@@ -58,7 +58,8 @@ pub fn one_timeout() -> RangeInclusive<Duration> {
 /// Returns the range of times after which a follower of a leader without a quorum may be elected. That leader steps down after the
 /// shortest election timeout, and only then the follower's own timeout starts.
 pub fn two_timeouts() -> RangeInclusive<Duration> {
-    let (first, second) = (timing().election_timeout_min, one_timeout());
+    let first = timing().election_timeout_min;
+    let second = one_timeout();
     first + *second.start()..=first + *second.end()
 }
 

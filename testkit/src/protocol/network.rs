@@ -126,7 +126,8 @@ impl<E: Engine> Cluster<E> {
             && engine.membership().voters().len() > 1
             && engine.standing().role == Role::Follower
         {
-            let (deadline, before) = (engine.deadline(), self.packets.len());
+            let deadline = engine.deadline();
+            let before = self.packets.len();
             let member = self.member_mut(id);
             member.now = member.now.max(deadline);
             self.step(id, Event::Tick);

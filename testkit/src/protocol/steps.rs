@@ -9,7 +9,8 @@ use super::{Cluster, Packet, value};
 /// Returns the report to the engine that the entries of `packet` were sent.
 fn sent<M>(packet: &Packet<M>) -> Sent {
     let entries = &packet.entries;
-    let (first, last) = (entries[0].index, entries[entries.len() - 1].index);
+    let first = entries[0].index;
+    let last = entries[entries.len() - 1].index;
     Sent {
         to: NodeId(packet.to),
         first,
@@ -133,7 +134,8 @@ impl<E: Engine> Cluster<E> {
     }
 
     fn send(&mut self, id: u64, send: Outgoing<E::Message>) {
-        let (to, message) = (send.to.0, send.message);
+        let to = send.to.0;
+        let message = send.message;
         match (send.after, send.entries) {
             (After::Now, None) => {
                 assert_ne!(id, to, "an engine sends itself only messages with entries");
@@ -174,7 +176,8 @@ impl<E: Engine> Cluster<E> {
     /// Sends the messages that waited for a write that is now durable, if they are still true.
     fn send_after_sync(&mut self, id: u64) {
         let member = self.members.get_mut(&id).expect("there is such a member");
-        let (durable, engine) = (member.disk.durable_seq, member.engine.as_ref());
+        let durable = member.disk.durable_seq;
+        let engine = member.engine.as_ref();
         let packets = &mut self.packets;
         member.waiting_for_sync.retain(|(seq, to, message)| {
             if *seq <= durable && engine.is_some_and(|engine| engine.still_true(message)) {

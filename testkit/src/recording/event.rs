@@ -137,10 +137,8 @@ impl<'a> From<&'a Event> for EventLine<'a> {
             last,
             ..
         } = *event;
-        let (role, term) = (
-            event.role.unwrap_or_default(),
-            event.term.as_deref().unwrap_or_default(),
-        );
+        let role = event.role.unwrap_or_default();
+        let term = event.term.as_deref().unwrap_or_default();
         Self {
             at,
             kind: event.kind.as_str(),

@@ -118,7 +118,8 @@ impl History {
         let Some(first) = self.commands.get(&position) else {
             return self.record_first(position, applied);
         };
-        let (one, other) = (first.replica, applied.replica);
+        let one = first.replica;
+        let other = applied.replica;
         let input = |it: &Applied| (it.source, it.at.time, it.version);
         if input(first) != input(&applied)
             || !is_same_payload::<S::Command>(&applied.command, &first.command)

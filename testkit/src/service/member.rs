@@ -145,7 +145,8 @@ impl<S: StateMachine> Member<S> {
 
     /// Waits until this member has made progress in every respect, after the faults have stopped.
     async fn check_recovery(&self) {
-        let (node, rng) = (&self.node, &Shared::new(self.process.random("recovery")));
+        let node = &self.node;
+        let rng = &Shared::new(self.process.random("recovery"));
         self.retry("become a voter", || async {
             let members = node.members().await.map_err(|error| error.to_string())?;
             require(members.is_voter(node.id()), || {

@@ -70,7 +70,8 @@ type ObserveFn<S> = dyn Fn(&S) -> Box<dyn Observation> + Send + Sync;
 
 impl<S: StateMachine> Clone for Program<S> {
     fn clone(&self) -> Self {
-        let (open, command) = (self.open.clone(), self.command.clone());
+        let open = self.open.clone();
+        let command = self.command.clone();
         Self {
             open,
             command,

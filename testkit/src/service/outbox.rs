@@ -68,7 +68,8 @@ impl<S: StateMachine + Outbox<S::Command>> OutboxAccess<S> {
 }
 
 async fn deliver<S: StateMachine + Outbox<S::Command>>(member: &Member<S>) {
-    let (process, mut rng) = (&member.process, member.process.random("outbox"));
+    let process = &member.process;
+    let mut rng = member.process.random("outbox");
     let send = |delivery: Delivery<()>| {
         let has_faults = !process.is_recovery_phase();
         let millis_max = if has_faults && rng.one_in(FAULT_ONE_IN) {
@@ -76,10 +77,8 @@ async fn deliver<S: StateMachine + Outbox<S::Command>>(member: &Member<S>) {
         } else {
             10
         };
-        let (delay, is_response_lost) = (
-            rng.below(millis_max),
-            has_faults && rng.one_in(FAULT_ONE_IN),
-        );
+        let delay = rng.below(millis_max);
+        let is_response_lost = has_faults && rng.one_in(FAULT_ONE_IN);
         async move {
             process.sleep(Duration::from_millis(delay)).await;
             let receiver = &mut member.world.lock().receiver;

@@ -68,7 +68,8 @@ pub(super) struct Recorder<S: StateMachine> {
 impl<S: StateMachine> Recorder<S> {
     /// Returns the record of a command, still without a response.
     fn begin(&self, at: ApplyContext, version: u32, tagged: &Tagged<S::Command>) -> Applied {
-        let (source, command) = (tagged.source, self.encode("a command", &tagged.command));
+        let source = tagged.source;
+        let command = self.encode("a command", &tagged.command);
         Applied {
             replica: self.replica,
             at,
@@ -199,8 +200,10 @@ impl<S: StateMachine> StateMachine for Probe<S> {
         commands: impl Iterator<Item = Result<(ApplyContext, Self::Command), Failure>>,
         mut reply: impl FnMut(S::Response),
     ) -> Result<(), Failure> {
-        let (recorder, version) = (&self.recorder, self.version);
-        let (unanswered, mut last) = (RefCell::new(VecDeque::new()), None);
+        let recorder = &self.recorder;
+        let version = self.version;
+        let unanswered = RefCell::new(VecDeque::new());
+        let mut last = None;
         let commands = commands.map(|command| {
             let (at, tagged) = command?;
             unanswered
@@ -315,7 +318,8 @@ impl<S: StateMachine> Database<Probe<S>> for ProbedDatabase<S> {
     }
 
     fn commit(&self, version: u32, transaction: Transaction<'_, Probe<S>>) -> Result<(), Failure> {
-        let (recorder, mut last) = (&self.recorder, None);
+        let recorder = &self.recorder;
+        let mut last = None;
         recorder.drive.begin_operation()?;
         self.database.commit(version, &mut |execute| {
             transaction(&mut |at, tagged| {
@@ -353,7 +357,8 @@ impl<S: StateMachine> Database<Probe<S>> for ProbedDatabase<S> {
 
     fn export(&self) -> Result<ExportFn, Failure> {
         // A node only logs a failed export, and tries again.
-        let (history, replica) = (self.recorder.history.clone(), self.recorder.replica);
+        let history = self.recorder.history.clone();
+        let replica = self.recorder.replica;
         let report = move |failure: &Failure| {
             history.lock().violate(format_args!(
                 "{replica} cannot export its database: {failure}"

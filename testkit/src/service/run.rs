@@ -169,7 +169,8 @@ impl Cluster {
             .cache_bytes_max(rng.choose([0, 1 << 20]))
             .compare_every_entries(rng.choose([0, 50]));
         let mut draw_time = || Duration::from_millis(rng.below(FAULT_SECONDS * 1000));
-        let (idle_from, add_member_at) = (draw_time(), (nodes >= NEW_MEMBER.0).then(draw_time));
+        let idle_from = draw_time();
+        let add_member_at = (nodes >= NEW_MEMBER.0).then(draw_time);
         let world = World {
             idle: idle_from..idle_from + Duration::from_secs(1),
             add_member_at,
@@ -211,7 +212,8 @@ impl Cluster {
             .engine::<E>()
             .group_config(config)
             .start()?;
-        let (drive, history) = (self.drives[id.0 as usize - 1].clone(), self.history.clone());
+        let drive = self.drives[id.0 as usize - 1].clone();
+        let history = self.history.clone();
         let recorder = Arc::new(Recorder {
             program: program.clone(),
             replica,
@@ -248,13 +250,11 @@ impl Cluster {
 
     /// Applies all commands to a fresh state machine, 1 entry at a time. Its probe compares the responses and the states.
     fn replay<S: StateMachine>(&self, program: &Program<S>, rng: Random) -> Result<(), Failure> {
-        let (replica, history) = (
-            Replica {
-                node: None,
-                runs_earlier_program: false,
-            },
-            self.history.clone(),
-        );
+        let replica = Replica {
+            node: None,
+            runs_earlier_program: false,
+        };
+        let history = self.history.clone();
         let mut probe = Probe::open(Arc::new(Recorder {
             program: program.clone(),
             replica,
@@ -315,7 +315,8 @@ impl Run {
                 run.cluster.world.lock().clients.acknowledged > Index::ZERO
             });
         }
-        let (gap_millis, end) = (rng.choose([800, 2000]), Duration::from_secs(FAULT_SECONDS));
+        let gap_millis = rng.choose([800, 2000]);
+        let end = Duration::from_secs(FAULT_SECONDS);
         let mut upgrade_at = Duration::from_secs(rng.between(2, FAULT_SECONDS / 3));
         while self.simulation.now() < end {
             self.run_for(Duration::from_millis(rng.below(2 * gap_millis)));

@@ -69,7 +69,8 @@ impl<E: Engine> Simulation<E> {
         let removes_leader =
             matches!(admin_request, AdminRequest::Remove { node } if self.leads(node));
         let member = &mut self.members[at];
-        let (local, receiver) = (member.local(now), (member.id, member.incarnation));
+        let local = member.local(now);
+        let receiver = (member.id, member.incarnation);
         let Some(running) = member
             .running
             .as_mut()
@@ -108,11 +109,10 @@ impl<E: Engine> Simulation<E> {
         let inside: Vec<NodeId> = members.members().collect();
         let rng = &mut self.rngs.operator;
         let kind = rng.below(6);
-        let (new_node, learner) = (
-            rng.pick(&outside).copied(),
-            rng.pick(members.learners()).copied(),
-        );
-        let (anyone, leaving) = (rng.pick(&all).copied(), rng.pick(&inside).copied());
+        let new_node = rng.pick(&outside).copied();
+        let learner = rng.pick(members.learners()).copied();
+        let anyone = rng.pick(&all).copied();
+        let leaving = rng.pick(&inside).copied();
         let node = anyone.unwrap_or_default();
         match (kind, new_node, learner, leaving) {
             (0 | 1, Some(node), _, _) => AdminRequest::AddLearner {

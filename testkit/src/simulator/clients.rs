@@ -49,7 +49,8 @@ impl<E: Engine> Simulation<E> {
             .one_in(10)
             .then(|| self.rngs.client.between(1_000, 500_000));
         let member = &mut self.members[at];
-        let (local, receiver) = (member.local(now), (member.id, member.incarnation));
+        let local = member.local(now);
+        let receiver = (member.id, member.incarnation);
         let Some(running) = member
             .running
             .as_mut()

@@ -10,7 +10,9 @@ use crate::kernel::network::{DropCause, Outgoing, Packet};
 impl<E: Engine> Simulation<E> {
     /// Sends the frames of the member at position `at`. Reports a full queue to the replica, as a transport does.
     pub(super) fn send(&mut self, at: usize, frames: impl Iterator<Item = OutgoingFrame>) {
-        let (now, from, node_count) = (self.queue.now(), self.members[at].id, self.members.len());
+        let now = self.queue.now();
+        let from = self.members[at].id;
+        let node_count = self.members.len();
         for OutgoingFrame {
             to, lane, frame, ..
         } in frames.filter(|frame| position(frame.to) < node_count)
@@ -40,7 +42,8 @@ impl<E: Engine> Simulation<E> {
 
     /// Delivers a frame, unless its connection has broken or its receiver is down.
     pub(super) fn deliver(&mut self, packet: Packet) -> Checked {
-        let (from, at) = (packet.from, position(packet.to));
+        let from = packet.from;
+        let at = position(packet.to);
         let rejection = self.members[at]
             .running
             .is_none()

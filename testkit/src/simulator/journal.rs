@@ -14,7 +14,9 @@ impl Journal {
         before: EngineStatus,
         after: EngineStatus,
     ) {
-        let (role, generation, last) = (after.role.as_str(), after.generation, after.last);
+        let role = after.role.as_str();
+        let generation = after.generation;
+        let last = after.last;
         if before.role != after.role || before.generation != after.generation {
             self.line(now, || {
                 format!("node {node} is {role} at {generation}, its log ends at {last}")
@@ -26,7 +28,8 @@ impl Journal {
             self.record_status(now, node, after);
         }
         if before.commit != after.commit {
-            let (from, to) = (before.commit.next(), after.commit);
+            let from = before.commit.next();
+            let to = after.commit;
             self.line(now, || format!("node {node} commits {from} to {to}"));
             self.record(|| Event::when(now, Kind::Commit).on(node).about(from.0, to.0));
         }
@@ -75,10 +78,8 @@ impl Journal {
     /// Records that a node submits `batch` to its log.
     pub(super) fn writes(&mut self, now: Time, node: NodeId, seq: WriteSeq, batch: &Batch) {
         self.record(|| {
-            let (mut event, mut parts) = (
-                Event::when(now, Kind::Write).on(node).numbered(seq.0),
-                Vec::new(),
-            );
+            let mut event = Event::when(now, Kind::Write).on(node).numbered(seq.0);
+            let mut parts = Vec::new();
             for op in batch.ops() {
                 match op {
                     Op::Put(entry) => {

@@ -251,7 +251,8 @@ impl<E: Engine> Simulation<E> {
     ) -> Self {
         let random = Random::new(plan.seed);
         let mut setup = random.stream("setup", 0);
-        let (nodes, faults) = (plan.nodes(), plan.faults().for_engine(E::CAPABILITIES));
+        let nodes = plan.nodes();
+        let faults = plan.faults().for_engine(E::CAPABILITIES);
         let spares = if faults.change_every_ms > 0 {
             admin_requests::SPARES
         } else {

@@ -99,7 +99,8 @@ impl<E: Engine> Simulation<E> {
             return Ok(());
         };
         let count = self.members.len() as u64;
-        let (chosen, other) = (rng.below(count) as usize, rng.below(count) as usize);
+        let chosen = rng.below(count) as usize;
+        let other = rng.below(count) as usize;
         match fault {
             Fault::Crash => {
                 let blackout = rng.one_in(self.faults.blackout_one_in);
@@ -207,7 +208,8 @@ impl<E: Engine> Simulation<E> {
         how: &str,
         down: Duration,
     ) {
-        let (node, incarnation) = (self.members[at].id, self.members[at].incarnation);
+        let node = self.members[at].id;
+        let incarnation = self.members[at].incarnation;
         self.checkers.crashed(at);
         self.history
             .abandon_open((node, incarnation), self.queue.now());
@@ -290,7 +292,8 @@ impl<E: Engine> Simulation<E> {
         if a == b {
             return Ok(());
         }
-        let (a_id, b_id) = (self.members[a].id, self.members[b].id);
+        let a_id = self.members[a].id;
+        let b_id = self.members[b].id;
         self.network.break_connection(a_id, b_id);
         self.count("connections broken");
         // The report is false, as with a firewall that refuses connections.
@@ -314,10 +317,8 @@ impl<E: Engine> Simulation<E> {
     /// Passes a transport event to a node, unless the node is paused or down.
     pub(super) fn arrival(&mut self, at: usize, arrival: TransportEvent) -> Checked {
         let member = &mut self.members[at];
-        let (local, wall) = (
-            member.local(self.queue.now()),
-            member.wall(self.queue.now()),
-        );
+        let local = member.local(self.queue.now());
+        let wall = member.wall(self.queue.now());
         if self.queue.now() < member.paused_until {
             return Ok(());
         }

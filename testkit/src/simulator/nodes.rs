@@ -24,7 +24,8 @@ impl<E: Engine> Simulation<E> {
         incarnation: u64,
         what: NodeEvent,
     ) -> Checked {
-        let (now, at) = (self.queue.now(), position(node));
+        let now = self.queue.now();
+        let at = position(node);
         let member = &mut self.members[at];
         if member.incarnation != incarnation {
             return Ok(());
@@ -169,7 +170,8 @@ impl<E: Engine> Simulation<E> {
             Some(ApplyWork::Entry { entry, mut tickets })
                 if entry.index > running.applier.applied() =>
             {
-                let (mut answers, mut replies) = (Vec::new(), Vec::new());
+                let mut answers = Vec::new();
+                let mut replies = Vec::new();
                 let applied = running.applier.apply(&entry, |reply| {
                     match (tickets.next().flatten(), reply) {
                         (Some(ticket), Reply::Answer(answer)) => answers.push((ticket, answer)),
@@ -276,7 +278,8 @@ impl<E: Engine> Simulation<E> {
         let Some(running) = &mut self.members[at].running else {
             return;
         };
-        let (ledger, engine) = (running.applier.machine(), running.replica.engine());
+        let ledger = running.applier.machine();
+        let engine = running.replica.engine();
         let node = running.replica.identity().node;
         let is_sole_quorum = engine.membership().quorum_holds(|voter| voter == node);
         let seen = ledger.applied.len() as u64;
@@ -295,7 +298,9 @@ impl<E: Engine> Simulation<E> {
     pub(super) fn advance_replica(&mut self, at: usize) -> Checked {
         let now = self.queue.now();
         let member = &mut self.members[at];
-        let (id, local, wall) = (member.id, member.local(now), member.wall(now));
+        let id = member.id;
+        let local = member.local(now);
+        let wall = member.wall(now);
         let Some(running) = &mut member.running else {
             return Ok(());
         };
@@ -311,7 +316,8 @@ impl<E: Engine> Simulation<E> {
             });
         }
         let out = std::mem::take(running.replica.outputs());
-        let (deadline, status) = (running.replica.deadline(), running.replica.standing());
+        let deadline = running.replica.deadline();
+        let status = running.replica.standing();
         let before = std::mem::replace(&mut running.status, status);
         let moved = running
             .replica
@@ -384,7 +390,8 @@ impl<E: Engine> Simulation<E> {
             out.failed.clear();
             out.failed_reads.clear();
         }
-        let (apply, reads) = (rng.one_in(2), rng.one_in(2));
+        let apply = rng.one_in(2);
+        let reads = rng.one_in(2);
         out.apply.retain(|_| apply);
         out.reads.retain(|_| reads);
         let down = Duration::from_micros(rng.below(self.faults.down_max_ms * 1000));
@@ -483,7 +490,8 @@ impl<E: Engine> Simulation<E> {
     }
 
     fn schedule_for_node(&mut self, at: usize, wait: Duration, what: NodeEvent) {
-        let (node, incarnation) = (self.members[at].id, self.members[at].incarnation);
+        let node = self.members[at].id;
+        let incarnation = self.members[at].incarnation;
         self.queue.schedule_in(
             wait,
             SimEvent::Node {

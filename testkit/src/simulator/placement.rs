@@ -19,8 +19,8 @@ pub(super) struct Placement {
 impl Placement {
     /// Draws the kinds of placement. Placement transfers leadership, so a run without the fault kind `transfers` has none.
     pub(super) fn draw(faults: &Faults, root: &Random) -> Self {
-        let (mut random, has_transfers) =
-            (root.stream("placement", 0), faults.transfer_every_ms > 0);
+        let mut random = root.stream("placement", 0);
+        let has_transfers = faults.transfer_every_ms > 0;
         Self {
             by_rank: has_transfers && random.one_in(3),
             by_latency: has_transfers && random.one_in(3),

@@ -52,7 +52,8 @@ impl Run {
     /// Prepares a run of `plan` on model disks.
     pub fn of(plan: Plan) -> Self {
         let disks = Box::new(|_, _| Disk::default());
-        let (watch, workload) = (Enabled::default(), None);
+        let watch = Enabled::default();
+        let workload = None;
         Self {
             plan,
             disks,
@@ -139,7 +140,8 @@ impl Run {
             })
         });
         if let Err(Violation { property, what }) = &ended {
-            let (now, node) = (simulation.queue.now(), simulation.current_node);
+            let now = simulation.queue.now();
+            let node = simulation.current_node;
             simulation
                 .journal
                 .violation(now, node, || format!("{property}: {what}"));
@@ -176,10 +178,8 @@ impl<E: Engine> Simulation<E> {
             self.step()?;
         }
         self.start_recovery()?;
-        let (requests_until, until) = (
-            self.queue.now() + RECOVERY_REQUEST_TIME,
-            self.queue.now() + RECOVERY_TIMEOUT,
-        );
+        let requests_until = self.queue.now() + RECOVERY_REQUEST_TIME;
+        let until = self.queue.now() + RECOVERY_TIMEOUT;
         while self.queue.now() < requests_until {
             self.step()?;
             self.check_leader()?;

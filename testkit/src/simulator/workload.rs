@@ -136,7 +136,8 @@ impl<E: Engine> Simulation<E> {
             .iter()
             .map(|member| member.incarnation)
             .collect();
-        let (nodes, history) = (nodes.collect(), &mut self.history);
+        let nodes = nodes.collect();
+        let history = &mut self.history;
         let mut turn = Turn {
             now,
             nodes,
@@ -206,7 +207,8 @@ impl<E: Engine> Simulation<E> {
         if entry.kind != EntryKind::Commands {
             return;
         }
-        let (index, time) = (entry.index, running.applier.log_time());
+        let index = entry.index;
+        let time = running.applier.log_time();
         let commands = entry
             .commands()
             .filter_map(|bytes| <(OpId, Vec<u8>)>::decode(bytes.ok()?).ok());

@@ -170,7 +170,8 @@ fn hash_entry(entry: &Entry, hasher: &mut DefaultHasher) {
 
 /// Hashes a member's state, except for times and past responses.
 fn hash_member<E: Engine>(member: &EngineMember<E>, hasher: &mut DefaultHasher) {
-    let (disk, durable) = (&member.disk, member.disk.durable_seq.0);
+    let disk = &member.disk;
+    let durable = member.disk.durable_seq.0;
     (
         &member.engine,
         disk.durable().outline(),

@@ -139,8 +139,8 @@ pub(crate) async fn backup_over_broken_connection_fails<E: Engine>() {
     let relaying = async {
         let (client, _) = relay.accept().await.unwrap();
         let member = TcpStream::connect(listener.local_addr()).await.unwrap();
-        let ((mut from_client, mut to_client), (from_member, mut to_member)) =
-            (client.into_split(), member.into_split());
+        let (mut from_client, mut to_client) = client.into_split();
+        let (from_member, mut to_member) = member.into_split();
         let mut from_member = from_member.take(1 << 20);
         tokio::select! {
             _ = copy(&mut from_client, &mut to_member) => {}

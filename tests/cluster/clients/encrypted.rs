@@ -22,10 +22,8 @@ async fn encrypted<E: Engine>() {
     let [certificate, key] = authority.issue(&["node-1.counters.quorate", "127.0.0.1"]);
 
     let cluster = Served::start::<E>(ClientListenerConfig::default()).await;
-    let (authority, secret) = (
-        authority.pem(),
-        Secret::new("a secret of services").unwrap(),
-    );
+    let authority = authority.pem();
+    let secret = Secret::new("a secret of services").unwrap();
     let tls = ListenerTls::from_pem(&certificate, &key).unwrap();
     let tls = tls.admit_pem(Permission::Administer, &authority).unwrap();
     let access = ClientAccess::default()

@@ -51,7 +51,8 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
 
     // The sequence of faults differs between runs.
     let mut random = Random::new(u64::from(std::process::id()));
-    let (begun, mut faults) = (Instant::now(), 0_u32);
+    let begun = Instant::now();
+    let mut faults = 0_u32;
     while begun.elapsed() < duration() {
         let leader = cluster.node(1).status().leader.map_or(1, |leader| leader.0);
         let victim = if random.below(2) == 0 {
@@ -77,7 +78,8 @@ pub(crate) async fn commands_under_faults_apply_exactly_once<E: Engine>() {
         cluster.members.network.heal();
     }
     end.store(true, Ordering::Relaxed);
-    let (mut acknowledged, mut seen) = (0, BTreeSet::new());
+    let mut acknowledged = 0;
+    let mut seen = BTreeSet::new();
     for worker in workers {
         let values = worker.await.unwrap();
         acknowledged += values.len() as u64;
@@ -152,10 +154,8 @@ pub(crate) async fn expired_session_without_pending_effect_is_replaced<E: Engine
 /// At the end, none of the client's original members remains.
 pub(crate) async fn client_continues_while_all_members_are_replaced<E: Engine>() {
     let mut cluster = Served::start::<E>(ClientListenerConfig::default()).await;
-    let (client, end) = (
-        cluster.client(ClientConfig::default()),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let client = cluster.client(ClientConfig::default());
+    let end = Arc::new(AtomicBool::new(false));
     let worker = tokio::spawn(increment(client.clone(), end.clone()));
     for (old, new) in [(1, 4), (2, 5), (3, 6)] {
         cluster.start_member(new).await;

@@ -138,7 +138,8 @@ pub(crate) async fn hosts_serve_groups_on_in_memory_streams<E: Engine>() {
 }
 
 pub(crate) async fn backup_and_restore_work_on_in_memory_streams<E: Engine>() {
-    let (network, directory) = (DuplexNetwork::default(), tempfile::tempdir().unwrap());
+    let network = DuplexNetwork::default();
+    let directory = tempfile::tempdir().unwrap();
     let node = lone_node("sums", Sum::default())
         .engine::<E>()
         .start()
@@ -168,10 +169,8 @@ pub(crate) async fn unix_socket_admits_only_secret_and_tls<E: Engine>() {
         .engine::<E>()
         .start()
         .unwrap();
-    let (access, credentials) = (
-        access(),
-        ClientCredentials::default().dialer(UnixStream::connect::<String>),
-    );
+    let access = access();
+    let credentials = ClientCredentials::default().dialer(UnixStream::connect::<String>);
     let refusal = async |credentials: ClientCredentials| {
         AdminClient::with_credentials("sums", [&path], credentials)
             .members()
@@ -232,7 +231,8 @@ pub(crate) async fn client_retries_dialer_that_fails_hangs_or_panics<E: Engine>(
 
     let attempts = AtomicUsize::new(0);
     let unreliable = move |address: String| {
-        let (attempt, network) = (attempts.fetch_add(1, Relaxed), network.clone());
+        let attempt = attempts.fetch_add(1, Relaxed);
+        let network = network.clone();
         async move {
             match attempt {
                 0 => Err(io::Error::other("the proxy is down")),

@@ -82,7 +82,8 @@ pub(crate) async fn component_panic_stops_node_with_cause<E: Engine>() {
         let nodes = three_faulty_nodes::<E>(&switches, NodeConfig::default()).into_nodes::<3>();
         let first = leader(&nodes).await;
         switches[first.id().0 as usize - 1].arm(point);
-        let (write, read) = (first.propose(number(1)), first.read(|_| ()));
+        let write = first.propose(number(1));
+        let read = first.read(|_| ());
         assert_stopped_with(
             &wait_until_stopped(&first).await,
             &format!("{point:?} on purpose"),
@@ -157,7 +158,8 @@ pub(crate) async fn panicked_node_releases_lock_and_thread<E: Engine>() {
 
 pub(crate) async fn snapshot_storage_panic_stops_node_with_cause<E: Engine>() {
     for point in [FaultPoint::Snapshots, FaultPoint::SnapshotAppended] {
-        let (switch, cause) = (FaultSwitch::default(), format!("{point:?} on purpose"));
+        let switch = FaultSwitch::default();
+        let cause = format!("{point:?} on purpose");
         let node = faulty_node::<E, _>(&ledgers([1]), 1, &switch)
             .start()
             .unwrap();
@@ -176,10 +178,8 @@ pub(crate) async fn runtime_dropped_stops_node_and_completes_requests<E: Engine>
     let dir = tempfile::tempdir().unwrap();
     for apply_on in [ApplyOn::Thread, ApplyOn::Inline] {
         let (answer, answered) = mpsc::channel();
-        let (path, config) = (
-            dir.path().to_owned(),
-            NodeConfig::default().apply_on(Some(apply_on)),
-        );
+        let path = dir.path().to_owned();
+        let config = NodeConfig::default().apply_on(Some(apply_on));
         // Use a separate thread, because dropping the runtime might hang.
         thread::spawn(move || {
             let runtime = current_thread();

@@ -30,15 +30,16 @@ type Nodes = Arc<Mutex<Vec<Node<Ledger>>>>;
 
 impl Load {
     fn on(nodes: Vec<Node<Ledger>>) -> Self {
-        let (stop, written) = (
-            Arc::new(AtomicBool::new(false)),
-            Arc::new(AtomicU64::new(0)),
-        );
-        let (ends, counts, nodes) = (stop.clone(), written.clone(), Arc::new(Mutex::new(nodes)));
+        let stop = Arc::new(AtomicBool::new(false));
+        let written = Arc::new(AtomicU64::new(0));
+        let ends = stop.clone();
+        let counts = written.clone();
+        let nodes = Arc::new(Mutex::new(nodes));
         let writers = nodes.clone();
         let task = tokio::spawn(async move {
-            let (mut acknowledged, mut longest, mut last) =
-                (Vec::new(), Duration::ZERO, tokio::time::Instant::now());
+            let mut acknowledged = Vec::new();
+            let mut longest = Duration::ZERO;
+            let mut last = tokio::time::Instant::now();
             for count in 0.. {
                 if ends.load(Ordering::Relaxed) {
                     break;
@@ -87,7 +88,8 @@ impl Load {
     async fn end(self) -> Vec<u64> {
         self.stop.store(true, Ordering::Relaxed);
         let (acknowledged, longest) = self.task.await.unwrap();
-        let (count, ms) = (acknowledged.len(), longest.as_millis());
+        let count = acknowledged.len();
+        let ms = longest.as_millis();
         println!("{count} writes, none later than {ms} ms after the one before");
         acknowledged
     }

@@ -74,7 +74,8 @@ impl StateMachine for Awaited {
 
     fn snapshot(&self) -> Self::Snapshot {
         self.stop_time();
-        let (runtime, runtime_thread) = (self.runtime.clone(), self.runtime_thread);
+        let runtime = self.runtime.clone();
+        let runtime_thread = self.runtime_thread;
         Awaited {
             inner: self.inner.snapshot(),
             runtime,
@@ -109,13 +110,15 @@ pub(crate) async fn await_apply_threads(node: &Node<Awaited>, interval: Duration
 
 #[tokio::test(start_paused = true)]
 async fn virtual_time_waits_for_snapshot_threads() {
-    let (state, snapshot) = (Awaited::new(), Awaited::new().snapshot());
+    let state = Awaited::new();
+    let snapshot = Awaited::new().snapshot();
     let take: Box<dyn FnOnce() + Send> = Box::new(move || drop(state.snapshot()));
     for work in [
         take,
         Box::new(move || snapshot.write_to(&mut io::sink()).unwrap()),
     ] {
-        let ((begins, begun), (wake, woken)) = (channel(), tokio::sync::oneshot::channel());
+        let (begins, begun) = channel();
+        let (wake, woken) = tokio::sync::oneshot::channel();
         thread::spawn(move || {
             work();
             begins.send(()).unwrap();

@@ -107,7 +107,8 @@ impl<'a> Trial<'a> {
 
     /// Adds a node and removes node 1. Retries each failed step, as an operator would.
     async fn replace_one(&mut self) -> Result<(), String> {
-        let (new, old) = (INITIAL_MEMBERS + 1, 1);
+        let new = INITIAL_MEMBERS + 1;
+        let old = 1;
         self.cluster.start(new);
         let node = self.cluster.node(2);
         for step in ["add_learner", "promote", "remove"] {
@@ -158,7 +159,8 @@ impl<'a> Trial<'a> {
         let synced = self.syncs();
         assert!(synced >= self.written, "each write is synced, and counted");
         sleep(idle_time).await;
-        let ([writes, frames], syncs) = (take_counts(), self.syncs() - synced);
+        let [writes, frames] = take_counts();
+        let syncs = self.syncs() - synced;
         let idle_max = IDLE_OPERATIONS_PER_SECOND * idle_time.as_secs().max(1);
         let heartbeats = (idle_time.as_nanos() / heartbeat.as_nanos()) as u64 + 1;
         // tokio's timers have a resolution of 1 ms.
@@ -256,10 +258,8 @@ pub(crate) fn cluster_with_options_at_range_bounds_works<E: Engine>() {
     for name in names {
         for (end, at) in ENDS.into_iter().zip(0..) {
             let mut choose = |option, range| (option == name).then(|| ends(option, &range)[at]);
-            let (options, engine) = (
-                NodeConfig::default().choose(&mut choose),
-                choose_for::<E>(&mut choose),
-            );
+            let options = NodeConfig::default().choose(&mut choose);
+            let engine = choose_for::<E>(&mut choose);
             if options.check_with_transport(FRAME_BYTES_MAX).is_ok() {
                 problems.extend(problem::<E>(
                     &format!("{name} at its {end}"),
@@ -288,10 +288,8 @@ pub(crate) fn cluster_with_random_valid_options_works<E: Engine>() {
                     value
                 })
             };
-            let (options, engine) = (
-                NodeConfig::default().choose(&mut choose),
-                choose_for::<E>(&mut choose),
-            );
+            let options = NodeConfig::default().choose(&mut choose);
+            let engine = choose_for::<E>(&mut choose);
             if options.check_with_transport(FRAME_BYTES_MAX).is_ok() {
                 break (options, engine);
             }

@@ -58,7 +58,8 @@ pub(crate) fn seeds() -> impl Iterator<Item = u64> {
     let seconds = std::env::var("QUORATE_SECONDS")
         .ok()
         .and_then(|seconds| seconds.parse().ok());
-    let (begun, time) = (Instant::now(), Duration::from_secs(seconds.unwrap_or(0)));
+    let begun = Instant::now();
+    let time = Duration::from_secs(seconds.unwrap_or(0));
     (0..).take_while(move |seed| *seed < SEEDS || begun.elapsed() < time)
 }
 

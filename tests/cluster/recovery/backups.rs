@@ -35,7 +35,8 @@ fn new_cluster(members: &[u64]) -> NewCluster {
 
 /// Restores `backup` into `log`, for the only member of a new cluster.
 async fn restore<E: Engine>(backup: &[u8], log: impl LogStorage) -> Result<Ledger, BackupError> {
-    let (from, to) = (Cursor::new(backup.to_vec()), (NodeId(1), log));
+    let from = Cursor::new(backup.to_vec());
+    let to = (NodeId(1), log);
     restore_backup::<E, _>("ledger", from, &new_cluster(&[1]), to, Ledger::default()).await
 }
 
@@ -55,7 +56,8 @@ async fn backup_of<E: Engine>(numbers: impl IntoIterator<Item = u64>) -> Vec<u8>
 async fn restored_on<E: Engine>(backup: &[u8], retried: (SessionOp, Bytes)) -> Vec<u64> {
     let setup = ClusterSetup::<E>::new(NEW, 1..=3).on_files();
     for id in [1, 2, 3] {
-        let (from, to) = (Cursor::new(backup.to_vec()), (NodeId(id), setup.log(id)));
+        let from = Cursor::new(backup.to_vec());
+        let to = (NodeId(id), setup.log(id));
         let new = new_cluster(&[1, 2, 3]);
         let machine = restore_backup::<E, _>("ledger", from, &new, to, Ledger::default())
             .await
@@ -225,7 +227,8 @@ pub(crate) async fn local_backup_without_leader_succeeds<E: Engine>() {
 
 pub(crate) async fn restore_cancelled_leaves_log_empty<E: Engine>() {
     let backup = backup_of::<E>([0]).await;
-    let (dir, new) = (tempfile::tempdir().unwrap(), new_cluster(&[1]));
+    let dir = tempfile::tempdir().unwrap();
+    let new = new_cluster(&[1]);
     let (mut sender, stalled) = tokio::io::duplex(backup.len());
     sender.write_all(&backup[..backup.len() - 1]).await.unwrap();
     let to = (NodeId(1), FileLog::open(dir.path()).unwrap());
@@ -352,7 +355,8 @@ pub(crate) async fn restore_of_mismatched_backup_fails_with_reason<E: Engine>() 
 
 pub(crate) async fn restore_over_interrupted_restore_is_refused<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());
-    let (mut older, mut newer) = (Vec::new(), Vec::new());
+    let mut older = Vec::new();
+    let mut newer = Vec::new();
     nodes[0].propose(number(1)).await.unwrap();
     nodes[0].backup(&mut older).await.unwrap();
     nodes[0].propose(number(2)).await.unwrap();

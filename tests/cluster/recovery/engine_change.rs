@@ -123,7 +123,8 @@ async fn change_engine_on_unsuitable_log_fails_with_reason() {
         change_engine::<Raft, MultiPaxos>("ledger", (1.into(), raft.log("empty")), new).await;
     assert!(message(nothing.unwrap_err()).contains("no snapshot"));
     for expected in [true, false] {
-        let (old, new) = ((1.into(), raft.log(1)), (1.into(), paxos.log(1)));
+        let old = (1.into(), raft.log(1));
+        let new = (1.into(), paxos.log(1));
         let moved = change_engine::<Raft, MultiPaxos>("ledger", old, new).await;
         assert_eq!(
             moved.is_ok(),

@@ -112,7 +112,8 @@ pub(crate) async fn replica_of_a_deleted_group_is_refused_when_its_number_is_reu
             .start()
             .unwrap()
     };
-    let (one, two) = (create(), join());
+    let one = create();
+    let two = join();
     one.add_learner(2, "").await.unwrap();
     write(&one, 1..4).await;
     numbers(&two).await;
@@ -175,8 +176,9 @@ async fn execute(
 pub(crate) async fn session_opened_after_a_backup_is_unknown_to_the_restored_cluster<E: Engine>() {
     let setup = ledgers::<E>([1]).on_files();
     let old = start(&setup, 1, "old");
-    let (backed_up_session, mut backup, mut stale) =
-        (open_session(&old).await, Vec::new(), Vec::new());
+    let backed_up_session = open_session(&old).await;
+    let mut backup = Vec::new();
+    let mut stale = Vec::new();
     old.backup(&mut backup).await.unwrap();
     for _ in 0..8 {
         stale.push(open_session(&old).await);

@@ -239,7 +239,9 @@ pub(crate) async fn database_of_another_cluster_is_refused_with_both_ids<E: Engi
             .builder_on(1, database.clone(), setup.log(name))
             .start()
     };
-    let (own, other, mut ids) = (Database::default(), Database::default(), Vec::new());
+    let own = Database::default();
+    let other = Database::default();
+    let mut ids = Vec::new();
     for (name, database, rows) in [("own", &own, 1..4), ("other", &other, 8..9)] {
         let node = start(name, database).unwrap();
         for row in rows {

@@ -166,7 +166,8 @@ pub(crate) async fn survivor_with_longer_log_compares_greater<E: Engine>() {
         }
         stop(nodes).await;
     }
-    let (first, third) = (survivor(&old, 1).await, survivor(&old, 3).await);
+    let first = survivor(&old, 1).await;
+    let third = survivor(&old, 3).await;
     assert!(first.compare(&third).is_gt() && third.compare(&first).is_lt());
     assert!(first.last() > third.last());
     let summary = third.to_string();

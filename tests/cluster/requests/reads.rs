@@ -34,7 +34,8 @@ pub(crate) async fn reads_at_every_level_meet_their_guarantee<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());
     let mut seen = 0;
     for round in 1..=50_usize {
-        let (writer, reader) = (&nodes[round % 3], &nodes[(round / 3) % 3]);
+        let writer = &nodes[round % 3];
+        let reader = &nodes[(round / 3) % 3];
         let (index, _) = writer.propose_indexed(number(round as u64)).await.unwrap();
         let mine = reader
             .read_at(ReadLevel::AtLeast(index), |ledger| ledger.0.len())

@@ -79,7 +79,8 @@ pub(crate) async fn commands_in_and_outside_sessions_keep_their_order<E: Engine>
 
 pub(crate) async fn idle_session_expires_with_error<E: Engine>() {
     let nodes = in_memory::<E>(&NodeConfig::default());
-    let (idle, busy) = (open(&nodes[0], 1).await, open(&nodes[0], HOUR).await);
+    let idle = open(&nodes[0], 1).await;
+    let busy = open(&nodes[0], HOUR).await;
     tokio::time::sleep(Duration::from_millis(20)).await;
     let command = |session| SessionOp::Command {
         session,

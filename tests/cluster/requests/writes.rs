@@ -108,7 +108,8 @@ pub(crate) async fn batch_under_concurrent_writes_stays_contiguous<E: Engine>() 
     assert!(singles.iter().all(Result::is_ok));
     let applied = nodes[0].read(|ledger| ledger.0.clone()).await.unwrap();
     for (first, responses) in firsts.into_iter().zip(responses) {
-        let (responses, round) = (responses.unwrap(), (first - 1) / 3000);
+        let responses = responses.unwrap();
+        let round = (first - 1) / 3000;
         let at = applied.iter().position(|number| *number == first).unwrap() as u64;
         assert_eq!(responses, (at + 1..=at + 1 + round).collect::<Vec<_>>());
         assert!(

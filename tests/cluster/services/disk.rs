@@ -26,7 +26,8 @@ pub(crate) async fn add_all(node: &DiskNode, numbers: std::ops::Range<u64>) {
 
 pub(crate) async fn backlog_of_entries_shares_a_transaction<E: Engine>() {
     let site = Site::new(&[1, 2, 3]);
-    let (nodes, probe) = (site.start_all::<E>().await, site.probe(3));
+    let nodes = site.start_all::<E>().await;
+    let probe = site.probe(3);
     numbers(&nodes[2]).await;
     probe.blocks.store(true, SeqCst);
     let before = probe.commits.load(SeqCst);
@@ -48,7 +49,8 @@ pub(crate) async fn backlog_of_entries_shares_a_transaction<E: Engine>() {
 
 pub(crate) async fn checkpoint_copies_nothing_and_restart_restores_nothing<E: Engine>() {
     let site = Site::new(&[1]);
-    let (node, probe) = (site.start::<E>(1).await, site.probe(1));
+    let node = site.start::<E>(1).await;
+    let probe = site.probe(1);
     probe.commits_per_write.store(1, SeqCst);
     add_all(&node, 0..10).await;
     assert!(node.take_snapshot().await.unwrap() > Index(10));
@@ -127,7 +129,8 @@ pub(crate) async fn session_journal_under_many_commands_stays_small<E: Engine>()
 
 pub(crate) async fn reads_run_beside_apply_and_each_other<E: Engine>() {
     let site = Site::new(&[1]);
-    let (node, probe) = (site.start::<E>(1).await, site.probe(1));
+    let node = site.start::<E>(1).await;
+    let probe = site.probe(1);
     add_all(&node, 0..1).await;
     // 2 reads and this test meet twice, and a write completes in between.
     let barrier = Arc::new(Barrier::new(3));

@@ -48,7 +48,8 @@ async fn assert_continues<E: Engine>(site: &Site) {
 
 pub(crate) async fn backup_restores_data_and_sessions<E: Engine>() {
     let old = Site::new(&[1]);
-    let (node, mut backup) = (old.start::<E>(1).await, Vec::new());
+    let node = old.start::<E>(1).await;
+    let mut backup = Vec::new();
     add_all(&node, 0..9).await;
     let session = open_session(&node).await;
     add_once(&node, session, 0, 9).await;
@@ -89,7 +90,8 @@ pub(crate) async fn backup_restores_data_and_sessions<E: Engine>() {
 
 pub(crate) async fn restore_beside_damaged_database_replaces_database<E: Engine>() {
     let old = Site::new(&[1]);
-    let (node, mut backup) = (old.start::<E>(1).await, Vec::new());
+    let node = old.start::<E>(1).await;
+    let mut backup = Vec::new();
     add_all(&node, 0..10).await;
     node.backup(&mut backup).await.unwrap();
     node.shutdown().await;
@@ -160,7 +162,8 @@ pub(crate) async fn unsafe_recovery_from_copy_of_database_keeps_data<E: Engine>(
 /// A state machine that stores the version of each batch would migrate again after a batch with an older version.
 pub(crate) async fn installed_copy_gets_version_of_its_content<E: Engine>() {
     let old = Site::new(&[1]).with_version(1);
-    let (node, mut backup) = (old.start::<E>(1).await, Vec::new());
+    let node = old.start::<E>(1).await;
+    let mut backup = Vec::new();
     eventually("the version is agreed", async || {
         node.propose(Command::Pop).await.is_ok()
     })
@@ -169,7 +172,8 @@ pub(crate) async fn installed_copy_gets_version_of_its_content<E: Engine>() {
     node.shutdown().await;
     let (site, new) = new_cluster();
     let site = site.with_version(1);
-    let (to, state) = ((NodeId(1), site.setup.log(1)), site.state(1));
+    let to = (NodeId(1), site.setup.log(1));
+    let state = site.state(1);
     site.probe(1).batch_versions.lock().unwrap().clear();
     restore_backup::<E, _>("jobs", Cursor::new(backup), &new, to, state)
         .await
@@ -219,7 +223,8 @@ pub(crate) async fn unsafe_recovery_keeps_entries_that_only_database_has<E: Engi
 
 pub(crate) async fn database_lost_or_older_than_checkpoint_comes_from_peer<E: Engine>() {
     let site = Site::new(&[1, 2, 3]);
-    let (mut nodes, older) = (site.start_all::<E>().await, site.setup.directory("older"));
+    let mut nodes = site.start_all::<E>().await;
+    let older = site.setup.directory("older");
     add_all(&nodes[2], 0..5).await;
     nodes[2].take_snapshot().await.unwrap();
     copy_directory(&site.state_directory(3), &older);

@@ -191,7 +191,8 @@ async fn wait_for_zones(node: &Node<Jobs<true>>, wanted: &[&str]) -> Jobs<true> 
 }
 
 pub(crate) async fn members_and_labels_reach_all_replicas_alike<E: Engine>() {
-    let (mut site, mut nodes) = (Site::new(&[1, 2, 3]), Vec::new());
+    let mut site = Site::new(&[1, 2, 3]);
+    let mut nodes = Vec::new();
     for id in 1..=3 {
         nodes.push(in_memory::<E, true>(&site, id).await);
     }
@@ -375,7 +376,8 @@ pub(crate) async fn changes_after_last_command_survive_compaction_and_restore<E:
         assert_eq!(change.command, Command::Add(7));
         change.position
     }
-    let (old, mut backup) = (Site::new(&[1]), Vec::new());
+    let old = Site::new(&[1]);
+    let mut backup = Vec::new();
     let node = old.start::<E>(1).await;
     let (index, _) = node.propose_indexed(Command::Add(0)).await.unwrap();
     node.take_snapshot().await.unwrap();
@@ -387,13 +389,11 @@ pub(crate) async fn changes_after_last_command_survive_compaction_and_restore<E:
 
     let mut site = Site::new(&[1]);
     site.setup.name = "new";
-    let (new, to) = (
-        NewCluster {
-            name: "new".to_owned(),
-            members: vec![NodeId(1)],
-        },
-        (NodeId(1), site.setup.log(1)),
-    );
+    let new = NewCluster {
+        name: "new".to_owned(),
+        members: vec![NodeId(1)],
+    };
+    let to = (NodeId(1), site.setup.log(1));
     restore_backup::<E, _>("jobs", Cursor::new(backup), &new, to, site.state(1))
         .await
         .unwrap();
@@ -407,7 +407,8 @@ pub(crate) async fn changes_after_last_command_survive_compaction_and_restore<E:
 }
 
 pub(crate) async fn changes_at_cursor_from_before_restore_are_refused<E: Engine>() {
-    let (old, mut backup) = (Site::new(&[1]), Vec::new());
+    let old = Site::new(&[1]);
+    let mut backup = Vec::new();
     let node = in_memory::<E, false>(&old, 1).await;
     node.propose(Command::Add(0)).await.unwrap();
     let mut changes = node.changes(ChangePosition::after_entry(
@@ -424,13 +425,11 @@ pub(crate) async fn changes_at_cursor_from_before_restore_are_refused<E: Engine>
 
     let mut site = Site::new(&[1]);
     site.setup.name = "new";
-    let (new, to) = (
-        NewCluster {
-            name: "new".to_owned(),
-            members: vec![NodeId(1)],
-        },
-        (NodeId(1), site.setup.log(1)),
-    );
+    let new = NewCluster {
+        name: "new".to_owned(),
+        members: vec![NodeId(1)],
+    };
+    let to = (NodeId(1), site.setup.log(1));
     restore_backup::<E, _>(
         "jobs",
         Cursor::new(backup),
@@ -470,8 +469,9 @@ pub(crate) async fn outbox_across_failures_delivers_in_order_with_tokens<E: Engi
         .iter()
         .cloned()
         .map(|node| {
-            let (deliveries, network, id) =
-                (deliveries.clone(), site.setup.network.clone(), node.id());
+            let deliveries = deliveries.clone();
+            let network = site.setup.network.clone();
+            let id = node.id();
             // The second attempt fails, and the first deliverer is cut off at event 5.
             let deliver = move |delivery: Delivery<u64>| {
                 let mut deliveries = deliveries.lock().unwrap();
@@ -502,7 +502,8 @@ pub(crate) async fn outbox_across_failures_delivers_in_order_with_tokens<E: Engi
             quorate::Error::Stopped { .. }
         ));
     }
-    let (deliveries, mut highest) = (deliveries.lock().unwrap(), 0);
+    let deliveries = deliveries.lock().unwrap();
+    let mut highest = 0;
     for Delivery {
         event,
         sequence,
@@ -546,13 +547,11 @@ pub(crate) async fn outbox_with_slow_receiver_acknowledges_before_batch_ends<E: 
 }
 
 pub(crate) async fn changes_from_start_follow_the_initial_state<E: Engine>() {
-    let (site, initial) = (
-        Site::new(&[1]),
-        Jobs::<false> {
-            numbers: vec![7],
-            ..Jobs::default()
-        },
-    );
+    let site = Site::new(&[1]);
+    let initial = Jobs::<false> {
+        numbers: vec![7],
+        ..Jobs::default()
+    };
     let node = site.start_with::<E, _>(1, initial).await.unwrap();
     let mut changes = node.changes(ChangePosition::START);
     node.propose(Command::Add(8)).await.unwrap();

@@ -24,7 +24,8 @@ async fn write(to: &Path) {
     let mut site = Site::new(&[1]);
     site.setup.config = site.setup.config.label("zone", "a").keep_bytes(1 << 20);
     site.probe(1).omits_padding.store(true, SeqCst);
-    let (node, mut backup) = (site.start::<Raft>(1).await, Vec::new());
+    let node = site.start::<Raft>(1).await;
+    let mut backup = Vec::new();
     let session = open_session(&node).await;
     for number in [0, 1, 1, 2] {
         add_once(&node, session, number, number).await;
@@ -66,14 +67,12 @@ async fn check(data: &Path, cached_response: impl Payload) {
     // The entry has no log time, so the session has not expired at any later date.
     let session: SessionId =
         serde_json::from_slice(&fs::read(data.join("session.json")).unwrap()).unwrap();
-    let (op, mut body) = (
-        SessionOp::Command {
-            session,
-            sequence: 1,
-            acknowledged: 0,
-        },
-        BytesMut::new(),
-    );
+    let op = SessionOp::Command {
+        session,
+        sequence: 1,
+        acknowledged: 0,
+    };
+    let mut body = BytesMut::new();
     Commands::push_in_session(&mut body, &op, &Command::Add(1).into_bytes().unwrap()).unwrap();
     let mut retry = Entry::new(
         EntryKind::Sessions,

@@ -23,7 +23,8 @@ fn short_timeout() -> Site {
 
 pub(crate) async fn requests_during_slow_apply_time_out_with_that_cause<E: Engine>() {
     let site = short_timeout();
-    let (node, probe) = (site.start::<E>(1).await, site.probe(1));
+    let node = site.start::<E>(1).await;
+    let probe = site.probe(1);
     while node.read_barrier(ReadLevel::Linearizable).await.is_err() {}
     probe.blocks.store(true, SeqCst);
     let writes = (
@@ -50,11 +51,10 @@ pub(crate) async fn read_behind_slow_read_times_out_without_running<E: Engine>()
         .start_with::<E, Jobs>(1, Jobs::default())
         .await
         .unwrap();
-    let (local, (release, released)) = (ReadLevel::AtLeast(Index::ZERO), mpsc::channel::<()>());
-    let (slow, has_run) = (
-        node.read_at(local, move |_| released.recv()),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let local = ReadLevel::AtLeast(Index::ZERO);
+    let (release, released) = mpsc::channel::<()>();
+    let slow = node.read_at(local, move |_| released.recv());
+    let has_run = Arc::new(AtomicBool::new(false));
     let flag = has_run.clone();
     let queued = node.read_at(local, move |_| flag.store(true, SeqCst));
     assert!(

@@ -81,7 +81,8 @@ fn persistent<E: Engine>(dir: &Path, machine: Persistent) -> Result<Node<Persist
 }
 
 pub(crate) async fn persistent_machine_after_restart_is_not_replayed<E: Engine>() {
-    let (dir, machine) = (tempfile::tempdir().unwrap(), Persistent::default());
+    let dir = tempfile::tempdir().unwrap();
+    let machine = Persistent::default();
     for incarnation in 0..4 {
         let node = persistent::<E>(dir.path(), machine.clone()).unwrap();
         for number in incarnation * 10..incarnation * 10 + 10 {
@@ -100,11 +101,9 @@ pub(crate) async fn persistent_machine_after_restart_is_not_replayed<E: Engine>(
 }
 
 pub(crate) async fn persistent_machine_ahead_of_log_fails_to_start<E: Engine>() {
-    let (dir, other, machine) = (
-        tempfile::tempdir().unwrap(),
-        tempfile::tempdir().unwrap(),
-        Persistent::default(),
-    );
+    let dir = tempfile::tempdir().unwrap();
+    let other = tempfile::tempdir().unwrap();
+    let machine = Persistent::default();
     let node = persistent::<E>(dir.path(), machine.clone()).unwrap();
     node.propose(1).await.unwrap();
     node.shutdown().await;

@@ -180,7 +180,8 @@ pub(crate) async fn initial_members_with_different_states_do_not_bootstrap<E: En
         waiting: owned(jobs),
     };
     let one = setup.start_node(1, initial_jobs(&["a", "b"]));
-    let (two, three) = (version_0(&setup, 2), version_0(&setup, 3));
+    let two = version_0(&setup, 2);
+    let three = version_0(&setup, 3);
     let request = two.propose(add("c"));
     for (node, others) in [(&one, "2, 3"), (&two, "1"), (&three, "1")] {
         let fragment =

@@ -241,11 +241,9 @@ async fn new_command_is_refused_until_last_member_is_upgraded<E: Engine>() {
 /// A member can be downgraded while any member runs version 0. After all members are upgraded, a downgrade is refused.
 async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
     let setup = on_files::<E>();
-    let (one, two, three) = (
-        version_0(&setup, 1),
-        version_1(&setup, 2),
-        version_1(&setup, 3),
-    );
+    let one = version_0(&setup, 1);
+    let two = version_1(&setup, 2);
+    let three = version_1(&setup, 3);
     assert_eq!(two.propose(add_as_before("a")).await, Ok(1));
     two.take_snapshot().await.unwrap();
     two.shutdown().await;
@@ -254,7 +252,8 @@ async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
 
     two.shutdown().await;
     one.shutdown().await;
-    let (one, two) = (version_1(&setup, 1), version_1(&setup, 2));
+    let one = version_1(&setup, 1);
+    let two = version_1(&setup, 2);
     assert_eq!(one.propose(add_urgent("c")).await, Ok(3));
     one.shutdown().await;
     let downgraded = version_0(&setup, 1);
@@ -285,7 +284,8 @@ async fn downgrade_after_all_members_upgraded_is_refused<E: Engine>() {
         refused.contains("this node runs version 0; start it with version 1 or a later one"),
         "{refused}"
     );
-    let (one, two) = (version_1(&setup, 1), version_1(&setup, 2));
+    let one = version_1(&setup, 1);
+    let two = version_1(&setup, 2);
     assert_eq!(two.read(|jobs| jobs.urgent).await, Ok(2));
     stop([one, two, three]).await;
 }

@@ -69,7 +69,8 @@ struct OpenSnapshots {
 #[async_trait]
 impl SnapshotStorage for OpenSnapshots {
     async fn begin(&self, mark: &SnapshotMark) -> Result<Box<dyn SnapshotWriter>, StorageError> {
-        let (disk, mark) = (self.disk.clone(), mark.clone());
+        let disk = self.disk.clone();
+        let mark = mark.clone();
         Ok(Box::new(Writing {
             disk,
             flaw: self.flaw,
@@ -92,11 +93,9 @@ impl SnapshotStorage for OpenSnapshots {
             .filter(|(part, _)| is_same_transfer(part))
             .map(|(_, bytes)| bytes)
             .unwrap_or_default();
-        let (disk, mark, incoming) = (
-            self.disk.clone(),
-            incoming.mark.clone(),
-            Some(incoming.clone()),
-        );
+        let disk = self.disk.clone();
+        let mark = incoming.mark.clone();
+        let incoming = Some(incoming.clone());
         Ok(Box::new(Writing {
             disk,
             flaw: self.flaw,

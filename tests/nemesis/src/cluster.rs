@@ -138,8 +138,10 @@ impl Cluster {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        let (seconds, millis) = (now.as_secs(), now.subsec_millis());
-        let (hours, minutes) = (seconds / 3600 % 24, seconds / 60 % 60);
+        let seconds = now.as_secs();
+        let millis = now.subsec_millis();
+        let hours = seconds / 3600 % 24;
+        let minutes = seconds / 60 % 60;
         let line = format!(
             "{hours:02}:{minutes:02}:{:02}.{millis:03} {text}\n",
             seconds % 60

@@ -106,7 +106,8 @@ fn cut(
     links: impl IntoIterator<Item = (usize, usize)>,
     hold: impl FnOnce() -> Result<()>,
 ) -> Result<bool> {
-    let (network, links) = (&cluster.network, Vec::from_iter(links));
+    let network = &cluster.network;
+    let links = Vec::from_iter(links);
     let sent_bytes = || {
         links
             .iter()

@@ -23,7 +23,8 @@ pub(crate) fn send(
         body.len()
     );
     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
-    let (mut response, mut head) = (BufReader::new(stream), String::new());
+    let mut response = BufReader::new(stream);
+    let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
         ensure!(
             response.read_line(&mut head)? > 0,

@@ -162,7 +162,9 @@ impl Run<'_> {
         mut execute: impl FnMut(K, &mut Random) -> Result<bool>,
     ) -> Result<()> {
         let mut random = self.random.stream(name, 0);
-        let (mut missing, mut count, mut misses) = (kinds.to_vec(), 0, 0);
+        let mut missing = kinds.to_vec();
+        let mut count = 0;
+        let mut misses = 0;
         while !missing.is_empty() || Instant::now() < self.end {
             ensure!(!self.cluster.has_failed(), "the run has failed");
             let Some(&kind) = random.pick(if missing.is_empty() { kinds } else { &missing }) else {

@@ -34,7 +34,8 @@ impl Forwarder {
     pub(crate) fn start(devices: Vec<Tun>) -> io::Result<Self> {
         let queues_of_host = |_| devices.iter().map(|_| Queue::default()).collect();
         let queues = Arc::new(Mutex::new(devices.iter().map(queues_of_host).collect()));
-        let ((stopped, stop), (report_id, id)) = (io::pipe()?, mpsc::channel());
+        let (stopped, stop) = io::pipe()?;
+        let (report_id, id) = mpsc::channel();
         let shared = queues.clone();
         let thread = thread::Builder::new()
             .name("network".to_owned())
@@ -87,7 +88,8 @@ fn forward(devices: &[Tun], queues: &Mutex<Queues>, stopped: &PipeReader) -> io:
         .map(|device| PollFd::new(device, PollFlags::IN))
         .collect();
     inputs.push(PollFd::new(stopped, PollFlags::IN));
-    let (mut buffer, mut random) = (vec![0; PACKET_BYTES_MAX], Random(0));
+    let mut buffer = vec![0; PACKET_BYTES_MAX];
+    let mut random = Random(0);
     while inputs[devices.len()].revents().is_empty() {
         let mut queues = lock(queues);
         for (from, device) in devices.iter().enumerate() {

@@ -138,7 +138,8 @@ impl Network {
                 .set_read_timeout(Some(Duration::from_secs(10)))
                 .map(|()| socket)
         };
-        let (near, far) = (bind(a)?, bind(b)?);
+        let near = bind(a)?;
+        let far = bind(b)?;
         let begin = Instant::now();
         for (sender, receiver) in [(&near, &far), (&far, &near)] {
             sender.send_to(&[0], receiver.local_addr()?)?;

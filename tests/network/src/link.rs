@@ -108,13 +108,11 @@ mod tests {
             megabits_per_second: NonZeroU32::new(8),
             ..Link::default()
         };
-        let (mut queue, now) = (
-            Queue {
-                link,
-                ..Queue::default()
-            },
-            Instant::now(),
-        );
+        let mut queue = Queue {
+            link,
+            ..Queue::default()
+        };
+        let now = Instant::now();
         (0..100).for_each(|_| queue.push(&[0; 1000], now, 0.5));
         assert_eq!(queue.next_arrival(), Some(now + 11 * MS));
         assert_eq!(count_arrived(&mut queue, now + 30 * MS), 20);
@@ -124,11 +122,9 @@ mod tests {
 
     #[test]
     fn full_link_drops_packets_until_some_arrive() {
-        let (mut queue, now, packet) = (
-            Queue::default(),
-            Instant::now(),
-            vec![0; INFLIGHT_BYTES_MAX / 4],
-        );
+        let mut queue = Queue::default();
+        let now = Instant::now();
+        let packet = vec![0; INFLIGHT_BYTES_MAX / 4];
         for _ in 0..2 {
             (0..5).for_each(|_| queue.push(&packet, now, 0.5));
             assert_eq!(count_arrived(&mut queue, now), 4);

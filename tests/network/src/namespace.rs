@@ -38,7 +38,8 @@ impl Namespace {
         ip(&format!("netns add {name}"))
             .map_err(|error| unsupported("cannot create a namespace", &error))?;
         let namespace = Self { name, host };
-        let (name, address) = (&namespace.name, namespace.address());
+        let name = &namespace.name;
+        let address = namespace.address();
         let device_name = device.name()?.name();
         ip(&format!(
             "link set {} netns {name} name eth0",

@@ -37,9 +37,11 @@ fn bind(network: &Network, host: usize) -> UdpSocket {
 
 /// Sends `count` datagrams of 1 byte over the current link, repairs the link, and returns how many datagrams arrived.
 fn count_delivered(network: &Network, from: usize, to: usize, count: u64) -> usize {
-    let (sender, receiver) = (bind(network, from), bind(network, to));
+    let sender = bind(network, from);
+    let receiver = bind(network, to);
     // A packet has 28 bytes of IP and UDP headers.
-    let (expected_bytes, begin) = (network.sent_bytes(from, to) + 29 * count, Instant::now());
+    let expected_bytes = network.sent_bytes(from, to) + 29 * count;
+    let begin = Instant::now();
     let send = |byte| {
         assert_eq!(
             sender
@@ -134,7 +136,9 @@ fn tcp_over_slow_lossy_link_delivers_everything() {
     let sent: Vec<u8> = (0..1_000_000_u32)
         .map(|index| (index % 251) as u8)
         .collect();
-    let (begin, mut received, bytes) = (Instant::now(), Vec::new(), sent.clone());
+    let begin = Instant::now();
+    let mut received = Vec::new();
+    let bytes = sent.clone();
     thread::spawn(move || sender.write_all(&bytes).unwrap());
     let (mut receiver, _) = listener.accept().unwrap();
     receiver.set_read_timeout(TIMEOUT).unwrap();
@@ -187,7 +191,8 @@ fn namespaces_of_dropped_networks_and_ended_processes_are_deleted() {
             .unwrap()
             .success()
     }));
-    let (file, _second) = (namespace_file(&first, 0), network(1));
+    let file = namespace_file(&first, 0);
+    let _second = network(1);
     assert!(file.exists() && !file.with_file_name(stale).exists());
     drop(first);
     assert!(!file.exists());

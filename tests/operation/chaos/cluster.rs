@@ -88,7 +88,8 @@ impl Proxied {
 
     /// Writes round-robin until `time` has passed and at least 1 write is acknowledged.
     pub(crate) async fn write_for(&mut self, time: Duration) {
-        let (begun, answered) = (Instant::now(), self.answered.len());
+        let begun = Instant::now();
+        let answered = self.answered.len();
         for node in MEMBERS.into_iter().cycle() {
             self.try_write(node).await;
             if begun.elapsed() >= time && self.answered.len() > answered {

@@ -4,7 +4,8 @@ use super::*;
 
 #[test]
 fn delay_stays_below_doubling_bound() {
-    let (min, max) = (Duration::from_millis(10), Duration::from_secs(1));
+    let min = Duration::from_millis(10);
+    let max = Duration::from_secs(1);
     for seed in 0..1_000 {
         let mut backoff = JitteredBackoff::new(min, max, seed);
         for bound in [10, 20, 40, 80, 160, 320, 640, 1_000, 1_000] {

@@ -50,7 +50,8 @@ async fn queued_frames_use_one_write_without_copying_large_parts() {
         }])
         .collect();
     for _peer in 0..2 {
-        let (mut batch, mut socket) = (Batch::new(FrameEncoder::new()), RecordingSocket::default());
+        let mut batch = Batch::new(FrameEncoder::new());
+        let mut socket = RecordingSocket::default();
         let mut plain = Vec::new();
         let mut encoder = FrameEncoder::new();
         for frame in &frames {

@@ -18,7 +18,10 @@ fn decoder() -> Decoder {
 
 /// Returns the header of a first frame that claims a head and a body of these lengths.
 fn header_with_lengths(version: u8, kind: Kind, head_len: u32, body_len: u32) -> Header {
-    let (kind, group, sequence, payload_checksum) = (kind as u8, 0, 0, 0);
+    let kind = kind as u8;
+    let group = 0;
+    let sequence = 0;
+    let payload_checksum = 0;
     Header {
         version,
         kind,

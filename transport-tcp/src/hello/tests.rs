@@ -149,7 +149,8 @@ fn longest_hello_and_refusal_fit_handshake_limit() {
         ..hello()
     };
     assert!(longest.encode().len() <= HANDSHAKE_BYTES_MAX);
-    let (me, peer) = (NodeId(u64::MAX), NodeId(u64::MAX));
+    let me = NodeId(u64::MAX);
+    let peer = NodeId(u64::MAX);
     let refusal = Refusal::Cluster {
         me,
         ours: cluster.clone(),

@@ -31,8 +31,8 @@ fn reconnect_does_not_reset_budget() {
     assert!(old.deliver(&mut vec![Frame::default()]));
     let new = inbox.inbox_sender(peer, Purpose::Consensus, 1);
     let bulk = inbox.inbox_sender(peer, Purpose::Bulk, 1);
-    let (mut old_capacity, mut new_capacity) =
-        (pin!(old.wait_for_capacity()), pin!(new.wait_for_capacity()));
+    let mut old_capacity = pin!(old.wait_for_capacity());
+    let mut new_capacity = pin!(new.wait_for_capacity());
     assert!(old_capacity.as_mut().poll(&mut cx).is_pending());
     assert!(
         new_capacity.as_mut().poll(&mut cx).is_pending(),

@@ -85,7 +85,8 @@ mod tests {
 
     /// Returns the listen addresses of a node whose address `own_address` resolves to `found`, with a peer at `other`.
     fn listen_addresses(own_address: &str, found: &[&str], other: &str) -> Vec<String> {
-        let (own_address, other) = (own_address.parse().unwrap(), other.parse().unwrap());
+        let own_address = own_address.parse().unwrap();
+        let other = other.parse().unwrap();
         let found = found.iter().map(|at| at.parse().unwrap()).collect();
         reachable(&own_address, found, is_remote(&other, &own_address))
             .iter()

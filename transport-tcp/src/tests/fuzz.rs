@@ -92,7 +92,8 @@ fn repair_checksums(bytes: &mut [u8]) {
 
 /// Decodes `bytes` in reads of `read_bytes` bytes, as a connection does. Returns the number of frames.
 fn read(bytes: &[u8], read_bytes: usize) -> usize {
-    let (mut decoder, mut frames) = (Decoder::new(HANDSHAKE_BYTES_MAX), 0);
+    let mut decoder = Decoder::new(HANDSHAKE_BYTES_MAX);
+    let mut frames = 0;
     for piece in bytes.chunks(read_bytes.max(1)) {
         decoder.feed(piece);
         assert!(
@@ -156,8 +157,11 @@ fn fuzz_mutated_corpus_never_panics() {
     let seconds = std::env::var("QUORATE_FUZZ_SECONDS")
         .ok()
         .and_then(|seconds| seconds.parse().ok());
-    let (begin, long) = (Instant::now(), seconds.map(Duration::from_secs));
-    let (mut runs, mut frames, mut rng) = (0_u64, 0_u64, Rng(Prng(0)));
+    let begin = Instant::now();
+    let long = seconds.map(Duration::from_secs);
+    let mut runs = 0_u64;
+    let mut frames = 0_u64;
+    let mut rng = Rng(Prng(0));
     while long.map_or(runs < SHORT_RUNS, |long| begin.elapsed() < long) {
         rng.0 = Prng(runs); // so that a failing run is identified by its number
         let mut bytes = corpus[rng.below(corpus.len())].1.clone();

@@ -34,10 +34,8 @@ async fn ipv6_peers_connect() {
 #[tokio::test]
 async fn wildcard_listener_is_reached_at_specific_address() {
     crate::captured_log::start();
-    let (a, b) = (
-        Tcp::listen("0.0.0.0:0").await.unwrap(),
-        Tcp::listen("0.0.0.0:0").await.unwrap(),
-    );
+    let a = Tcp::listen("0.0.0.0:0").await.unwrap();
+    let b = Tcp::listen("0.0.0.0:0").await.unwrap();
     let at = |bound: SocketAddr| SocketAddr::from(([127, 0, 0, 1], bound.port()));
     let peers = [(1, at(a.local_addr())), (2, at(b.local_addr()))];
     let mut a = Member::start(a, &identity(1), &peers, config());
@@ -127,7 +125,8 @@ async fn name_is_resolved_for_every_connection() {
 async fn unresponsive_address_does_not_hide_next_address() {
     // The OS accepts the connection, but nothing responds.
     let unresponsive = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (a, b) = (listen().await, listen().await);
+    let a = listen().await;
+    let b = listen().await;
     let names = MockResolver::default();
     names.set(NAME, &[unresponsive.local_addr().unwrap(), b.local_addr()]);
     let config = config().connect_timeout(Duration::from_millis(400));
@@ -142,7 +141,8 @@ async fn unresponsive_address_does_not_hide_next_address() {
 
 #[tokio::test]
 async fn refusal_is_reported_although_next_address_is_dead() {
-    let (a, c) = (listen().await, listen().await);
+    let a = listen().await;
+    let c = listen().await;
     let (_reserved_port, dead_address) = crate::member::dead_address();
     let names = MockResolver::default();
     names.set(NAME, &[c.local_addr(), dead_address]);
@@ -164,8 +164,10 @@ async fn refusal_is_reported_although_next_address_is_dead() {
 #[tokio::test]
 async fn unresponsive_address_delays_reconnect_only_briefly() {
     let unresponsive = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (a, b) = (listen().await, listen().await);
-    let (at_a, at_b) = (a.local_addr(), b.local_addr());
+    let a = listen().await;
+    let b = listen().await;
+    let at_a = a.local_addr();
+    let at_b = b.local_addr();
     let names = MockResolver::default();
     names.set(NAME, &[unresponsive.local_addr().unwrap(), at_b]);
     let config = config().connect_timeout(Duration::from_secs(3600));

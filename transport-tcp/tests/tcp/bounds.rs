@@ -60,7 +60,8 @@ async fn slow_receiver_causes_backpressure_without_loss() {
 /// Members may have different limits, and each member's log holds entries that any member created.
 #[tokio::test]
 async fn frames_above_own_limit_are_received_and_forwarded() {
-    let (a, b) = (listen().await, listen().await);
+    let a = listen().await;
+    let b = listen().await;
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let mut a = Member::start(a, &identity(1), &peers, config().frame_bytes_max(100));
     let mut b = Member::start(b, &identity(2), &peers, config().frame_bytes_max(60));

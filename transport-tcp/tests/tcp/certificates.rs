@@ -134,7 +134,8 @@ async fn secret_with_tls_connects() {
 
 #[tokio::test]
 async fn certificate_of_unknown_ca_is_refused() {
-    let (our_ca, other_ca) = (Authority::default(), Authority::default());
+    let our_ca = Authority::default();
+    let other_ca = Authority::default();
     let [mut a, mut b] = pair([Some(our_ca.tls(&name(1))), Some(other_ca.tls(&name(2)))]).await;
     assert_reports(&mut a, NOT_ACCEPTED, Some(PeerRefusalKind::Certificate)).await;
     assert_reports(&mut b, "does not accept the certificate of", None).await;
@@ -145,7 +146,8 @@ async fn certificate_of_unknown_ca_is_refused() {
 async fn server_certificate_of_other_node_is_refused() {
     let authority = Authority::default();
     // Node 1 dials node 2, but the process at that address presents the certificate of node 3.
-    let (a, b) = (listen().await, listen().await);
+    let a = listen().await;
+    let b = listen().await;
     let peers = [(1, a.local_addr()), (3, b.local_addr())];
     let mut a = member(
         a,
@@ -312,7 +314,8 @@ async fn plaintext_client_is_refused_with_reason() {
 
 #[tokio::test]
 async fn replaced_certificates_apply_to_new_connections() {
-    let (old, new) = (Authority::default(), Authority::default());
+    let old = Authority::default();
+    let new = Authority::default();
     let certificates = [1, 2].map(|node| old.tls(&name(node)));
     let [mut a, mut b] = pair(certificates.clone().map(Some)).await;
     a.exchange_frames(&mut b).await;
@@ -436,7 +439,8 @@ async fn plaintext_peer_on_in_memory_stream_is_refused_with_reason() {
 #[cfg(unix)]
 #[tokio::test]
 async fn tls_with_secret_on_unix_sockets_carries_frames() {
-    let (authority, directory) = (Authority::default(), tempfile::tempdir().unwrap());
+    let authority = Authority::default();
+    let directory = tempfile::tempdir().unwrap();
     let secure = |tcp: Tcp, node| {
         tcp.with_tls(&authority.tls(&name(node)))
             .with_secret(Secret::new([1; 32]).unwrap())

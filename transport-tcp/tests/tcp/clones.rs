@@ -15,7 +15,8 @@ async fn clone_of_a_running_member_is_refused_with_both_addresses() {
         &[(1, a.tcp.local_addr())],
         config(),
     );
-    let (at_original, at_clone) = (original.tcp.local_addr(), clone.tcp.local_addr());
+    let at_original = original.tcp.local_addr();
+    let at_clone = clone.tcp.local_addr();
     for reason in [a.refusal().await.1, clone.refusal().await.1] {
         assert!(
             reason.contains(&format!("the member runs at {at_original}")),
@@ -41,7 +42,8 @@ async fn clone_of_a_running_member_is_refused_with_both_addresses() {
 #[tokio::test]
 async fn moved_member_with_unresponsive_old_process_is_admitted() {
     let (mut a, listener) = Member::dialling(config()).await;
-    let (old, at_a) = (identity(2), a.tcp.local_addr());
+    let old = identity(2);
+    let at_a = a.tcp.local_addr();
     let _accepted = RawPeer::accept(&listener, &old, 1).await;
     a.until(&TransportEvent::Connected(NodeId(2))).await;
     let mut inbound = RawPeer::connect_as(at_a, &old, 1).await;
@@ -56,10 +58,8 @@ async fn original_responding_at_its_address_replaces_clone() {
     let mut original = Member::start(listen().await, &identity(2), &[(1, at_a)], config());
     original.until(&TransportEvent::Connected(NodeId(1))).await;
     let mut clone = Member::start(listen().await, &identity(2), &[(1, at_a)], config());
-    let (at_original, at_clone) = (
-        original.tcp.local_addr().to_string(),
-        clone.tcp.local_addr().to_string(),
-    );
+    let at_original = original.tcp.local_addr().to_string();
+    let at_clone = clone.tcp.local_addr().to_string();
     let (_, reason) = original.refusal().await;
     assert!(
         reason.contains(&at_original) && reason.contains(&at_clone),

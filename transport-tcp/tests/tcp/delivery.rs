@@ -121,17 +121,16 @@ async fn concurrent_traffic_in_both_directions_keeps_order() {
         .bulk_queue_bytes_max(8_000)
         .inbox_bytes_max(2_000);
     let (a, b) = Member::connected_pair(small).await;
-    let (a, b) = (
-        tokio::spawn(exchange_frames(a, 2)),
-        tokio::spawn(exchange_frames(b, 1)),
-    );
+    let a = tokio::spawn(exchange_frames(a, 2));
+    let b = tokio::spawn(exchange_frames(b, 1));
     tokio::try_join!(a, b).unwrap();
 }
 
 /// Sends numbered frames on 2 lanes, receives the same number from `other`, and checks the order within each lane.
 async fn exchange_frames(mut member: Member, other: u64) -> Member {
     const COUNT: u32 = 20_000;
-    let (mut sent, mut received) = (0, 0);
+    let mut sent = 0;
+    let mut received = 0;
     let mut due = [0, 1];
     while sent < COUNT || received < COUNT {
         let lane = [Lane::Data, Lane::Bulk][(sent % 2) as usize];

@@ -131,7 +131,8 @@ async fn down_peer_causes_few_attempts_and_one_log_line() {
 async fn repeated_garbage_is_logged_once_and_does_no_harm() {
     let (mut a, mut b) = Member::connected_pair(config()).await;
     let at = a.tcp.local_addr();
-    let (garbage, mut sent) = (vec![0xa5; 64 << 10], 0);
+    let garbage = vec![0xa5; 64 << 10];
+    let mut sent = 0;
     for _ in 0..300 {
         let socket = TcpSocket::new_v4().unwrap();
         if let Err(error) = socket.bind("127.0.0.77:0".parse().unwrap()) {

@@ -88,8 +88,10 @@ async fn same_store_is_refused() {
 
 #[tokio::test]
 async fn wrong_node_at_address_is_refused() {
-    let (a, c) = (listen().await, listen().await);
-    let (a_at, c_at) = (a.local_addr(), c.local_addr());
+    let a = listen().await;
+    let c = listen().await;
+    let a_at = a.local_addr();
+    let c_at = c.local_addr();
     let mut a = Member::start(a, &identity(1), &[(1, a_at), (2, c_at)], config());
     let mut c = Member::start(c, &identity(3), &[(1, a_at), (3, c_at)], config());
     // Node 1 dials node 3 as node 2, and refuses the connection from node 3 as unknown.
@@ -173,7 +175,8 @@ async fn own_address_given_for_peer_is_reported_as_such() {
 #[tokio::test]
 async fn second_process_with_same_id_is_refused() {
     let (mut a, address, _reserved_port) = Member::alone().await;
-    let (first, second) = (identity(2), identity(2));
+    let first = identity(2);
+    let second = identity(2);
     let mut older = RawPeer::connect_as(address, &first, 1).await;
     let _newer = RawPeer::connect_as(address, &second, 1).await;
     older.wait_closed().await;
@@ -193,13 +196,11 @@ async fn second_process_with_same_id_is_refused() {
 #[tokio::test]
 async fn duplicate_id_does_not_displace_connected_member() {
     let (mut a, address, _reserved_port) = Member::alone().await;
-    let (member, mistaken) = (
-        identity(2),
-        Identity {
-            store: StoreId(99),
-            ..identity(2)
-        },
-    );
+    let member = identity(2);
+    let mistaken = Identity {
+        store: StoreId(99),
+        ..identity(2)
+    };
     let mut connected = RawPeer::connect_as(address, &member, 1).await;
     assert!(!accepts(address, &mistaken).await);
     assert!(
@@ -218,13 +219,11 @@ async fn duplicate_id_does_not_displace_connected_member() {
 #[tokio::test]
 async fn duplicate_id_does_not_lock_out_restarted_member() {
     let (mut a, address, _reserved_port) = Member::alone().await;
-    let (member, mistaken) = (
-        identity(2),
-        Identity {
-            store: StoreId(99),
-            ..identity(2)
-        },
-    );
+    let member = identity(2);
+    let mistaken = Identity {
+        store: StoreId(99),
+        ..identity(2)
+    };
     a.tcp.set_store(member.node, Some(member.store));
     let mut duplicate = RawPeer::connect_as(address, &mistaken, 1).await;
     let mut returned = RawPeer::connect_as(address, &member, 1).await;
@@ -248,7 +247,8 @@ async fn accepts(address: SocketAddr, incarnation: &Identity) -> bool {
 #[tokio::test]
 async fn late_hello_of_dead_process_does_not_lock_out_successor() {
     let (mut a, address, _reserved_port) = Member::alone().await;
-    let (dead, live) = (identity(2), identity(2));
+    let dead = identity(2);
+    let live = identity(2);
     let mut before = RawPeer::connect_as(address, &live, 1).await;
     assert!(
         accepts(address, &dead).await,

@@ -107,7 +107,8 @@ async fn message_before_hello_closes_connection() {
 
 /// Starts 2 connected members. The first also accepts node 3, which the test impersonates. The socket reserves the address of node 3.
 async fn pair_that_knows_node_3(config: TcpConfig) -> (Member, Member, TcpSocket) {
-    let ((a, b), (reserved_port, address)) = (Member::connected_pair(config).await, dead_address());
+    let (a, b) = Member::connected_pair(config).await;
+    let (reserved_port, address) = dead_address();
     a.tcp.set_address(NodeId(3), &address.to_string());
     (a, b, reserved_port)
 }

@@ -90,7 +90,8 @@ impl Member {
 
     /// Starts nodes 1 and 2 as peers, with `configure` applied to each transport.
     pub(crate) async fn pair_with(configure: impl Fn(Tcp, u64) -> Tcp) -> [Self; 2] {
-        let (a, b) = (listen().await, listen().await);
+        let a = listen().await;
+        let b = listen().await;
         let peers = [(1, a.local_addr()), (2, b.local_addr())];
         [(a, 1), (b, 2)].map(|(listener, node)| {
             let tcp = listener.with_peers(node, peers).with_config(config());
@@ -127,7 +128,8 @@ impl Member {
     }
 
     pub(crate) async fn pair_as(identities: [Identity; 2], config: TcpConfig) -> (Self, Self) {
-        let (a, b) = (listen().await, listen().await);
+        let a = listen().await;
+        let b = listen().await;
         let peers = [(1, a.local_addr()), (2, b.local_addr())];
         let a = Self::start(a, &identities[0], &peers, config.clone());
         let b = Self::start(b, &identities[1], &peers, config);

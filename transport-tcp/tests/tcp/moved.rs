@@ -12,7 +12,8 @@ use crate::wait::eventually;
 /// The log has the address that node 2 had before all machines moved. Node 1 is configured with the current address.
 #[tokio::test]
 async fn stale_log_address_falls_back_to_configured_address() {
-    let (a, b) = (listen().await, listen().await);
+    let a = listen().await;
+    let b = listen().await;
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let (_reserved_port, old_address) = dead_address();
     let mut a = Member::start(a, &identity(1), &peers, config());
@@ -31,7 +32,9 @@ async fn stale_log_address_falls_back_to_configured_address() {
 /// Node 3 now listens at the former address of node 2.
 #[tokio::test]
 async fn other_member_at_old_address_is_skipped() {
-    let (a, b, c) = (listen().await, listen().await, listen().await);
+    let a = listen().await;
+    let b = listen().await;
+    let c = listen().await;
     let peers = [
         (1, a.local_addr()),
         (2, b.local_addr()),
@@ -51,7 +54,8 @@ async fn other_member_at_old_address_is_skipped() {
 async fn working_log_address_overrides_configured_address() {
     let b = Tcp::listen("0.0.0.0:0").await.unwrap();
     let port = b.local_addr().port();
-    let (configured, from_log) = (format!("127.0.0.1:{port}"), format!("localhost:{port}"));
+    let configured = format!("127.0.0.1:{port}");
+    let from_log = format!("localhost:{port}");
     let mut b = Member::attach(
         b.with_peers(2, [(1, "127.0.0.1:0")]).with_config(config()),
         &identity(2),

@@ -105,7 +105,8 @@ async fn mutated_traffic_does_not_affect_other_peers() {
     let at = a.tcp.local_addr();
     let honest_identity: Identity = identity(3);
     let mut honest = RawPeer::connect_as(at, &honest_identity, 1).await;
-    let (mut seed, mut sequence) = (7, 0);
+    let mut seed = 7;
+    let mut sequence = 0;
     for replay in 0..REPLAYS {
         let bytes = mutated(&session, hello_len, &mut seed);
         let mut peer = TcpStream::connect(at).await.unwrap();

@@ -59,10 +59,8 @@ async fn documented_openssl_commands_make_working_certificates() {
     );
     let tls = |id: u64| {
         let file = |name: String| directory.join(name);
-        let (certificate, key) = (
-            file(format!("node-{id}.pem")),
-            file(format!("node-{id}-key.pem")),
-        );
+        let certificate = file(format!("node-{id}.pem"));
+        let key = file(format!("node-{id}-key.pem"));
         Tls::from_files(certificate, key, file("ca.pem".to_owned())).unwrap()
     };
     let [mut a, mut b] = Member::pair_with(|tcp, id| tcp.with_tls(&tls(id))).await;

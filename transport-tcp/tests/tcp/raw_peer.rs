@@ -31,7 +31,8 @@ pub(crate) struct RawFrame {
 
 impl RawFrame {
     pub(crate) fn hello(hello: &[u8]) -> Self {
-        let (head, body) = (hello.to_vec(), Vec::new());
+        let head = hello.to_vec();
+        let body = Vec::new();
         Self {
             version: 0,
             kind: HELLO,
@@ -44,7 +45,8 @@ impl RawFrame {
     }
 
     pub(crate) fn message(sequence: u32, head: &[u8]) -> Self {
-        let (head, body) = (head.to_vec(), Vec::new());
+        let head = head.to_vec();
+        let body = Vec::new();
         Self {
             version: 1,
             kind: MESSAGE,

@@ -25,7 +25,8 @@ pub(crate) async fn listen_again(address: SocketAddr) -> Listener {
 #[tokio::test]
 async fn restarted_peer_reconnects() {
     let (mut a, b) = Member::connected_pair(config()).await;
-    let (a_at, b_at) = (a.tcp.local_addr(), b.tcp.local_addr());
+    let a_at = a.tcp.local_addr();
+    let b_at = b.tcp.local_addr();
     drop(b);
     for incarnation in 0..3u8 {
         a.until(&TransportEvent::Unreachable(NodeId(2))).await;
@@ -104,7 +105,8 @@ async fn never_started_peer_is_reported_unreachable_once() {
 
 #[tokio::test]
 async fn peer_is_reached_by_host_name() {
-    let (a, b) = (listen().await, listen().await);
+    let a = listen().await;
+    let b = listen().await;
     let peers = [(1, a.local_addr()), (2, b.local_addr())];
     let names = peers.map(|(node, address)| (node, format!("localhost:{}", address.port())));
     let mut a = Member::attach(a.with_peers(1, &names).with_config(config()), &identity(1));

@@ -145,9 +145,11 @@ async fn peer_restarted_at_new_url_is_reached_after_set_address() {
 #[tokio::test]
 async fn dialer_that_fails_hangs_or_panics_is_retried() {
     let network = DuplexNetwork::default();
-    let (attempts, connections) = (AtomicUsize::new(0), network.clone());
+    let attempts = AtomicUsize::new(0);
+    let connections = network.clone();
     let unreliable = move |address: String| {
-        let (attempt, connections) = (attempts.fetch_add(1, Relaxed), connections.clone());
+        let attempt = attempts.fetch_add(1, Relaxed);
+        let connections = connections.clone();
         async move {
             match attempt {
                 0 => Err(io::Error::other("the proxy is down")),

@@ -147,10 +147,8 @@ async fn measure(options: Options) -> Result<(), Failure> {
         clients.push(connect(&addresses).await?);
     }
     let transaction = move |id: usize| {
-        let (client, account) = (
-            clients[id].clone(),
-            Param::Integer(accounts::random_account(options.mebibytes)),
-        );
+        let client = clients[id].clone();
+        let account = Param::Integer(accounts::random_account(options.mebibytes));
         async move {
             let row = vec![account.clone(), Param::Text(accounts::note())];
             for changed in client

@@ -89,7 +89,8 @@ pub fn run(arguments: &[String]) -> Result<(), Failure> {
 }
 
 async fn serve(member: impl Member) -> Result<(), Failure> {
-    let (mut requests, mut snapshots) = (requests(), JoinSet::new());
+    let mut requests = requests();
+    let mut snapshots = JoinSet::new();
     while let Some(request) = requests.recv().await {
         match serde_json::from_str(&request)? {
             Request::WriteIfLeader => {

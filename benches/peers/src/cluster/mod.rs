@@ -113,7 +113,8 @@ fn measure(round_trip_ms: f64, options: &Options) -> Result<Report, Failure> {
     // TCP needs several round trips to open its congestion window after a pause.
     let warm_up = (duration / 5).max(round_trip * 20);
     let bound = round_trip + Duration::from_millis(options.bound_margin);
-    let (network, directory) = (Network::new(MEMBERS)?, tempfile::tempdir_in(&options.dir)?);
+    let network = Network::new(MEMBERS)?;
+    let directory = tempfile::tempdir_in(&options.dir)?;
     network.set_all(Link::with_round_trip(round_trip));
     let title = format!("Round trip of {round_trip_ms} ms");
     println!("\n### {title}\n");
@@ -152,7 +153,8 @@ fn measure(round_trip_ms: f64, options: &Options) -> Result<Report, Failure> {
 
 /// Prints the latency of the disk and of the network without a cluster.
 fn print_baselines(network: &Network, directory: &Path, time: Duration) -> Result<(), Failure> {
-    let (mut round_trips, begin) = (Latency::default(), Instant::now());
+    let mut round_trips = Latency::default();
+    let begin = Instant::now();
     while round_trips.count() == 0 || begin.elapsed() < time {
         round_trips.record(network.round_trip(0, 1)?);
     }

@@ -25,10 +25,8 @@ impl Default for Table {
 impl Table {
     /// Stores the first [`COMMAND_BYTES`] of `command`.
     pub(super) fn store(&mut self, command: &[u8]) {
-        let (offset, len) = (
-            self.commands as usize % SLOTS * COMMAND_BYTES,
-            command.len().min(COMMAND_BYTES),
-        );
+        let offset = self.commands as usize % SLOTS * COMMAND_BYTES;
+        let len = command.len().min(COMMAND_BYTES);
         self.slots[offset..offset + len].copy_from_slice(&command[..len]);
         self.commands += 1;
     }

@@ -129,10 +129,8 @@ fn extents(dir: &Path) -> Result<Vec<Extent>, Failure> {
                 .map(|at| (at, at + wanted.len()))
         };
         let ranges: Vec<_> = (0..ENTRIES).filter_map(find).collect();
-        let (begin, end) = (
-            ranges.iter().map(|it| it.0).min(),
-            ranges.iter().map(|it| it.1).max(),
-        );
+        let begin = ranges.iter().map(|it| it.0).min();
+        let end = ranges.iter().map(|it| it.1).max();
         if let (Some(begin), Some(end), Some(name)) = (begin, end, path.file_name()) {
             found.push(Extent {
                 name: name.into(),

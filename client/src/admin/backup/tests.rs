@@ -247,7 +247,9 @@ async fn restore_slow_node_sends_heartbeats() {
         .await
         .unwrap();
     let admin = AdminClient::remote("", [listener.local_addr().to_string()], None);
-    let (begun, done, mut restores) = (Notify::new(), Notify::new(), 0);
+    let begun = Notify::new();
+    let done = Notify::new();
+    let mut restores = 0;
     let restoring = listener.restore(async |mut backup| {
         restores += 1;
         backup.read_to_end(&mut Vec::new()).await.unwrap();
@@ -269,7 +271,8 @@ async fn restore_slow_node_sends_heartbeats() {
         done.notify_one();
     };
     // The second upload waits for the first.
-    let (first, second) = (admin.restore(&b"one"[..]), admin.restore(&b"another"[..]));
+    let first = admin.restore(&b"one"[..]);
+    let second = admin.restore(&b"another"[..]);
     let ((), first, second, ()) = join!(restoring, first, second, passing);
     assert_eq!(
         [&first, &second]
@@ -285,7 +288,8 @@ async fn restore_slow_node_sends_heartbeats() {
 
 #[tokio::test(start_paused = true)]
 async fn backup_slow_snapshot_sends_heartbeats() {
-    let ((mut snapshot, from), (replies, mut sent)) = (duplex(10), mpsc::channel(1));
+    let (mut snapshot, from) = duplex(10);
+    let (replies, mut sent) = mpsc::channel(1);
     let chunk = async |sent: &mut mpsc::Receiver<Outgoing>| {
         let (frame, _) = sent.recv().await.unwrap();
         wire::decode_chunk(&frame.slice(wire::HEADER_BYTES..)).unwrap()

@@ -144,7 +144,8 @@ async fn tls_on_one_side_only_fails_with_reason() {
 
 #[tokio::test]
 async fn certificates_and_secrets_grant_permissions() {
-    let (cluster_ca, operators) = (Authority::default(), Authority::default());
+    let cluster_ca = Authority::default();
+    let operators = Authority::default();
     let secret = |byte| credentials::Secret::new([byte; 32]).unwrap();
     let tls = listener_tls(&cluster_ca, &["127.0.0.1"]);
     let tls = tls
@@ -201,7 +202,8 @@ async fn certificates_and_secrets_grant_permissions() {
 
 #[tokio::test]
 async fn reloaded_certificates_apply_to_new_connections() {
-    let (old, new) = (Authority::default(), Authority::default());
+    let old = Authority::default();
+    let new = Authority::default();
     let directory = std::env::temp_dir().join(format!("quorate-client-tls-{}", std::process::id()));
     std::fs::create_dir_all(&directory).unwrap();
     let [certificate, key, ca] =
@@ -213,10 +215,8 @@ async fn reloaded_certificates_apply_to_new_connections() {
         std::fs::write(&ca, authority.pem()).unwrap();
     };
     save(&old);
-    let (listener, client) = (
-        ListenerTls::from_files(&certificate, &key).unwrap(),
-        ClientTls::from_file(&ca).unwrap(),
-    );
+    let listener = ListenerTls::from_files(&certificate, &key).unwrap();
+    let client = ClientTls::from_file(&ca).unwrap();
     let access = ClientAccess::default().tls(listener.clone());
     assert_eq!(run_handshake(&access, client.clone()).await, WRITES);
     save(&new);
@@ -248,7 +248,8 @@ async fn reloaded_certificates_apply_to_new_connections() {
 
 #[tokio::test]
 async fn reload_on_clone_updates_derived_settings() {
-    let (cluster_ca, operators) = (Authority::default(), Authority::default());
+    let cluster_ca = Authority::default();
+    let operators = Authority::default();
     let directory = tempfile::tempdir().unwrap();
     let [certificate, key] =
         ["client.pem", "client-key.pem"].map(|name| directory.path().join(name));
@@ -289,7 +290,8 @@ async fn reload_on_clone_updates_derived_settings() {
 
 #[tokio::test]
 async fn addition_to_clone_does_not_affect_other_clones() {
-    let (cluster_ca, operators) = (Authority::default(), Authority::default());
+    let cluster_ca = Authority::default();
+    let operators = Authority::default();
     let tls = listener_tls(&cluster_ca, &["127.0.0.1"]);
     let open = ClientAccess::default().tls(tls.clone());
     let tls = tls
@@ -319,10 +321,8 @@ async fn addition_to_clone_does_not_affect_other_clones() {
 #[tokio::test]
 async fn custom_listeners_can_use_tls() {
     let cluster_ca = Authority::default();
-    let (tls, client) = (
-        listener_tls(&cluster_ca, &["127.0.0.1"]),
-        client_tls(&cluster_ca),
-    );
+    let tls = listener_tls(&cluster_ca, &["127.0.0.1"]);
+    let client = client_tls(&cluster_ca);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let dial = async || TcpStream::connect(address).await.unwrap();

@@ -8,7 +8,8 @@ use super::*;
 
 /// Writes 2 frames, the first with the reservation `first`, to a client that starts reading after `pause`. Returns the received text.
 async fn received_after_a_pause(first: Reservation, pause: Duration) -> String {
-    let (config, (replies, queue)) = (ClientListenerConfig::default(), mpsc::channel(2));
+    let config = ClientListenerConfig::default();
+    let (replies, queue) = mpsc::channel(2);
     replies
         .send((Bytes::from_static(b"first,"), first))
         .await

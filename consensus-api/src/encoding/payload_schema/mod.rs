@@ -105,7 +105,9 @@ impl PayloadSchema {
 
     /// Returns which values a program with this schema can decode, of the values written by a program with the schema `other`.
     pub fn reads(&self, other: &Self) -> Reads {
-        let (mut reads, mut seen, mut pending) = (Reads::All, BTreeSet::new(), vec![(0, 0)]);
+        let mut reads = Reads::All;
+        let mut seen = BTreeSet::new();
+        let mut pending = vec![(0, 0)];
         while let Some((reader, writer)) = pending.pop() {
             let (Some(variants), Some(written)) = (self.rule(reader), other.rule(writer)) else {
                 continue;

@@ -146,7 +146,8 @@ impl Recorder<'_> {
         visit: impl FnOnce(Recorder<'_>) -> Result<T, Error>,
     ) -> Result<T, Error> {
         self.check_depth()?;
-        let (name, mut position) = (type_name::<V>(), self.position);
+        let name = type_name::<V>();
+        let mut position = self.position;
         position.is_within_itself |=
             self.draft.enclosing_structs[position.outermost..].contains(&name);
         self.draft.enclosing_structs.push(name);

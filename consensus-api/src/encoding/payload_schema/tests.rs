@@ -142,10 +142,8 @@ mod inner {
 #[test]
 fn schema_compares_variants_of_nested_enums() {
     use inner::{Command, First, More, Other};
-    let (first, more) = (
-        PayloadSchema::of::<Command<First>>(),
-        PayloadSchema::of::<Command<More>>(),
-    );
+    let first = PayloadSchema::of::<Command<First>>();
+    let more = PayloadSchema::of::<Command<More>>();
     assert_eq!(
         reads(&first, &PayloadSchema::of::<Command<Other>>()),
         [Reads::Nothing; 2]

@@ -154,10 +154,8 @@ impl Probe<'_> {
                 },
             )),
             Some([]) => {
-                let (seen, visitor) = (
-                    self.attempt.seen.get(),
-                    (!self.is_variant).then_some(visitor),
-                );
+                let seen = self.attempt.seen.get();
+                let visitor = (!self.is_variant).then_some(visitor);
                 self.attempt.seen.set(Observation {
                     request: Some(request),
                     visitor,

@@ -117,7 +117,9 @@ impl Schema {
         let known = lock(&SCHEMAS).get(&key).copied();
         let schema = known.unwrap_or_else(|| {
             // Without the lock, because the user's code runs here and may encode a value itself.
-            let (nodes, path, seen) = (vec![Node::Unknown], Vec::new(), BTreeMap::new());
+            let nodes = vec![Node::Unknown];
+            let path = Vec::new();
+            let seen = BTreeMap::new();
             let mut builder = Builder {
                 observe,
                 format: key.1,
@@ -214,7 +216,8 @@ impl Builder {
 
     /// Returns the fields of a struct. Serde lists each field's aliases next to its name in `names`.
     fn fields(&mut self, names: &'static [&'static str]) -> Vec<Member> {
-        let (mut fields, mut previous) = (Vec::<Member>::new(), None);
+        let mut fields = Vec::<Member>::new();
+        let mut previous = None;
         for name in names {
             let identifier = self.identify(Step::Field(name));
             match fields.last_mut() {

@@ -36,7 +36,8 @@ fn postcard_refusal<T: Value>(value: &T) -> Option<String> {
     let round_trips =
         |bytes: &Vec<u8>| postcard::take_from_bytes::<T>(bytes) == Ok((value.clone(), &[][..]));
     let expected = postcard::to_allocvec(value).ok().filter(round_trips);
-    let (mut payload, mut snapshot) = (BytesMut::new(), Vec::new());
+    let mut payload = BytesMut::new();
+    let mut snapshot = Vec::new();
     let encoded = value.encode(&mut payload);
     let written = SerdeSnapshot::checked(value.clone()).write_to(&mut snapshot);
     assert_eq!(

@@ -92,7 +92,8 @@ impl<S: DeserializeOwned> SerdeSnapshot<S> {
     /// # Errors
     /// Returns a [`Failure`] if reading fails or the bytes are not a valid encoding of `S`.
     pub fn read_from(from: &mut dyn Read) -> Result<S, Failure> {
-        let (borrowed, io_error) = (BorrowedBuffers::default(), Cell::new(None));
+        let borrowed = BorrowedBuffers::default();
+        let io_error = Cell::new(None);
         let source = Source {
             from: BufReader::new(from),
             piece: Vec::new(),

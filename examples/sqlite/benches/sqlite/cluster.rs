@@ -74,7 +74,8 @@ impl Cluster {
     /// are not used, because they count a whole folio of the page cache for each dirty page.
     pub(crate) fn device_bytes_written(&self) -> Option<u64> {
         let device = fs::metadata(self.members.directory()).ok()?.dev();
-        let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+        let major = rustix::fs::major(device);
+        let minor = rustix::fs::minor(device);
         let counters = fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
         let sectors: u64 = counters.split_whitespace().nth(6)?.parse().ok()?;
         Some(sectors * 512)
@@ -86,7 +87,8 @@ impl Cluster {
         id: u64,
         mut is_reached: impl FnMut(&Status) -> bool,
     ) -> Result<Status, Failure> {
-        let (deadline, mut admin) = (Instant::now() + TIMEOUT, self.admin(id));
+        let deadline = Instant::now() + TIMEOUT;
+        let mut admin = self.admin(id);
         while Instant::now() < deadline && self.members.process(id).exit_status().is_none() {
             match admin.statuses().await.pop().map(|(_, status)| status) {
                 Some(Ok(status)) if is_reached(&status) => return Ok(status),
@@ -105,8 +107,8 @@ impl Cluster {
 
     /// Returns the files below a subdirectory of a member's data, each with its allocated bytes.
     pub(crate) fn files(&self, id: u64, subdirectory: &str) -> Vec<(PathBuf, u64)> {
-        let (mut files, mut directories) =
-            (Vec::new(), vec![self.members.data(id).join(subdirectory)]);
+        let mut files = Vec::new();
+        let mut directories = vec![self.members.data(id).join(subdirectory)];
         // The member may delete a file meanwhile.
         while let Some(directory) = directories.pop() {
             for entry in directory.read_dir().into_iter().flatten().flatten() {

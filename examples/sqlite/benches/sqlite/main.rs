@@ -81,7 +81,8 @@ fn alone(file: &Path, options: &Options, batch: u32) -> Result<f64, Failure> {
     connection.execute_batch(
         "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA cache_size = -65536; PRAGMA wal_autocheckpoint = 16384",
     )?;
-    let (start, mut count) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut count = 0;
     while start.elapsed().as_secs_f64() < options.seconds {
         connection.prepare_cached("BEGIN IMMEDIATE")?.execute([])?;
         for _ in 0..batch {
@@ -101,7 +102,8 @@ fn alone(file: &Path, options: &Options, batch: u32) -> Result<f64, Failure> {
 
 /// Returns the seconds that a copy of `file` takes, including its sync.
 fn copy(file: &Path) -> Result<f64, Failure> {
-    let (copy, start) = (file.with_extension("copy"), Instant::now());
+    let copy = file.with_extension("copy");
+    let start = Instant::now();
     fs::copy(file, &copy)?;
     File::open(&copy)?.sync_all()?;
     let seconds = start.elapsed().as_secs_f64();
@@ -122,13 +124,15 @@ impl Benchmark {
         let clients: Vec<_> = (0..accounts::CLIENTS)
             .map(|_| self.cluster.client(&[1, 2, 3]))
             .collect();
-        let (mebibytes, written) = (self.options.mebibytes, self.written.clone());
+        let mebibytes = self.options.mebibytes;
+        let written = self.written.clone();
         tokio::spawn(load::closed_loop(
             clients.len(),
             Duration::from_secs_f64(self.options.seconds),
             1,
             move |id| {
-                let (client, written) = (clients[id].clone(), written.clone());
+                let client = clients[id].clone();
+                let written = written.clone();
                 async move {
                     client
                         .execute(&transaction(accounts::random_account(mebibytes)))
@@ -144,7 +148,8 @@ impl Benchmark {
     async fn add(&mut self, id: u64) -> Result<f64, Failure> {
         self.cluster.start(id);
         self.cluster.wait_for(id, |_| true).await?;
-        let (admin, start) = (self.cluster.admin(1), Instant::now());
+        let admin = self.cluster.admin(1);
+        let start = Instant::now();
         admin
             .add_learner(id, self.cluster.members.address(id, "peer"))
             .await?;
@@ -179,11 +184,11 @@ impl Benchmark {
 
     /// Measures the load on 3 members. Returns the outcome, and the text for the row of bytes and space.
     async fn live(&mut self) -> Result<(load::Outcome, String), Failure> {
-        let (before, database) = (
-            self.cluster.device_bytes_written(),
-            self.cluster.database(1),
-        );
-        let (load, mut extra_max, mut log_max) = (self.load(), 0, 0);
+        let before = self.cluster.device_bytes_written();
+        let database = self.cluster.database(1);
+        let load = self.load();
+        let mut extra_max = 0;
+        let mut log_max = 0;
         while !load.is_finished() {
             let mut state = self.cluster.files(1, "state");
             state.retain(|(path, _)| Some(path) != database.as_ref());
@@ -206,7 +211,8 @@ impl Benchmark {
             .into_bytes()?
             .len();
         let per_byte = bytes / 3.0 / self.written.load(Relaxed) as f64 / command_bytes as f64;
-        let (extra, log) = (extra_max as f64 / MIB, log_max as f64 / MIB);
+        let extra = extra_max as f64 / MIB;
+        let log = log_max as f64 / MIB;
         Ok((
             outcome,
             format!(
@@ -217,7 +223,8 @@ impl Benchmark {
 
     /// Kills a follower under load, and returns the seconds from its start until it serves the state that it had.
     async fn restart(&mut self) -> Result<f64, Failure> {
-        let (id, load) = (self.follower().await?, self.load());
+        let id = self.follower().await?;
+        let load = self.load();
         tokio::time::sleep(Duration::from_secs_f64(self.options.seconds * 0.8)).await;
         let applied = self.cluster.wait_for(id, |_| true).await?.applied;
         self.cluster.members.kill(id);
@@ -237,10 +244,8 @@ impl Benchmark {
     /// Lets a follower miss a period of load, and returns the transactions per second at which it catches up in the idle cluster.
     async fn catch_up(&mut self) -> Result<f64, Failure> {
         let id = self.follower().await?;
-        let (last, database) = (
-            self.cluster.wait_for(id, |_| true).await?.last,
-            self.cluster.database(id),
-        );
+        let last = self.cluster.wait_for(id, |_| true).await?.last;
+        let database = self.cluster.database(id);
         let before = self.written.load(Relaxed);
         self.cluster.members.kill(id);
         self.load().await??;
@@ -319,7 +324,8 @@ async fn main() -> Result<(), Failure> {
             .map(|kib| kib >> 10)
             .ok_or("/proc reports no memory")
     };
-    let (sender, receiver) = (memory(1)?, memory(2)?.max(memory(3)?));
+    let sender = memory(1)?;
+    let receiver = memory(2)?.max(memory(3)?);
 
     let (
         load::Outcome {

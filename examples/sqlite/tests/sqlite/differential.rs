@@ -92,7 +92,9 @@ impl Generator {
     }
 
     fn change_of_rows(&mut self) -> String {
-        let (table, conflict, column) = (self.table(), self.conflict(), self.column());
+        let table = self.table();
+        let conflict = self.conflict();
+        let column = self.column();
         match self.0.below(8) {
             0 => format!("DELETE FROM {table} WHERE a < {}", self.value()),
             1 | 2 => format!(
@@ -114,7 +116,9 @@ impl Generator {
     }
 
     fn change_of_schema(&mut self) -> String {
-        let (table, column, name) = (self.table(), self.column(), self.pick(&["x", "y", "z"]));
+        let table = self.table();
+        let column = self.column();
+        let name = self.pick(&["x", "y", "z"]);
         match self.0.below(16) {
             0..4 => {
                 let key = self.pick(&[
@@ -199,7 +203,8 @@ async fn check(seed: u64) {
     .await;
     // Node 3 applies all transactions later, and in few batches.
     setup.network.isolate(3);
-    let (mut generator, mut accepted) = (Generator(Random::new(seed)), 0);
+    let mut generator = Generator(Random::new(seed));
+    let mut accepted = 0;
     for _ in 0..TRANSACTIONS {
         let statements: Vec<String> = (0..=generator.0.below(5) / 4)
             .map(|_| generator.statement())

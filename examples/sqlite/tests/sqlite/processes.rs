@@ -51,10 +51,8 @@ struct Cluster {
 /// Starts the receiver of the webhook, and returns its URL. The receiver fails its first call.
 async fn receive_webhook(calls: Calls) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, has_failed) = (
-        format!("http://{}/hook", listener.local_addr().unwrap()),
-        Arc::new(AtomicBool::new(false)),
-    );
+    let url = format!("http://{}/hook", listener.local_addr().unwrap());
+    let has_failed = Arc::new(AtomicBool::new(false));
     let receive = async move |headers: HeaderMap, body: String| {
         if !has_failed.swap(true, Relaxed) {
             return StatusCode::INTERNAL_SERVER_ERROR;
@@ -214,7 +212,8 @@ impl Cluster {
 
     /// Reads the feed from `from` up to the statement `last`, with each page from another member. Returns the account of each transfer.
     async fn transfers_in_feed(&self, mut from: String, last: &str) -> Vec<Value> {
-        let (mut accounts, deadline) = (Vec::new(), Instant::now() + TIMEOUT);
+        let mut accounts = Vec::new();
+        let deadline = Instant::now() + TIMEOUT;
         for id in (1..=3).cycle().take_while(|_| Instant::now() < deadline) {
             let (code, body) = self.page(id, &from).await;
             assert_eq!(code, 200, "{body}");
@@ -337,7 +336,8 @@ async fn members_serve_timer_webhook_and_feed<E: Engine>() {
 
 /// An event may arrive again, with the same key.
 fn assert_events_arrived_in_order(calls: &Calls) {
-    let (mut by_key, mut bodies) = (BTreeMap::new(), Vec::new());
+    let mut by_key = BTreeMap::new();
+    let mut bodies = Vec::new();
     for (key, body) in calls.lock().unwrap().iter() {
         match by_key.insert(key.clone(), body.clone()) {
             Some(earlier) => assert_eq!(earlier, *body),

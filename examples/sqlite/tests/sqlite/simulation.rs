@@ -13,7 +13,8 @@ const SCHEMA: &str = "CREATE TABLE IF NOT EXISTS accounts (
 
 /// Returns a deposit, a withdrawal that may be rejected, a timer or an event.
 fn command(random: &mut Random) -> Command {
-    let (id, cents) = (random.below(4), random.below(500));
+    let id = random.below(4);
+    let cents = random.below(500);
     let sql = match random.below(6) {
         0..3 => format!(
             "INSERT INTO accounts (id, cents) VALUES ({id}, {cents}) ON CONFLICT DO UPDATE SET cents = cents + {cents}"

@@ -92,7 +92,8 @@ pub(super) async fn replace_host(
 
 /// Prints the plan, and executes it if `should_run`.
 pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), Failure> {
-    let (plan, is_json) = (cluster.admin.plan().await?, cluster.options.json);
+    let plan = cluster.admin.plan().await?;
+    let is_json = cluster.options.json;
     if !is_json {
         print(&printable_lines(&format!("{plan:.MOVES_SHOWN_MAX$}")))?;
     }
@@ -118,7 +119,8 @@ pub(super) async fn plan(cluster: &Cluster<'_>, should_run: bool) -> Result<(), 
 
 /// Waits until the map is settled. Prints the reason for waiting to standard error whenever the reason changes.
 pub(super) async fn wait(cluster: &Cluster<'_>, timeout: Duration) -> Result<(), Failure> {
-    let (start, mut shown) = (Instant::now(), String::new());
+    let start = Instant::now();
+    let mut shown = String::new();
     loop {
         let reason = match cluster.admin.current_map().await {
             Ok(map) if map.is_settled() => {

@@ -21,7 +21,8 @@ pub(super) struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Creates the clients for the endpoints that `options` name.
     pub(super) fn new(options: &'a Options) -> Result<Self, Explanation> {
-        let (credentials, endpoints) = (options.credentials.read()?, options.endpoints()?);
+        let credentials = options.credentials.read()?;
+        let endpoints = options.endpoints()?;
         let admin = PartitionsAdmin::remote(
             &options.cluster,
             endpoints.iter().copied(),

@@ -100,10 +100,8 @@ fn describe(table: &PartitionTable, total: usize, filter: &Filter) -> String {
     } else {
         counted(table.problems.len(), "problem")
     };
-    let (partitions, hosts) = (
-        counted(total, "partition"),
-        counted(table.hosts.len(), "host"),
-    );
+    let partitions = counted(total, "partition");
+    let hosts = counted(table.hosts.len(), "host");
     let mut parts = vec![format!(
         "{partitions} on {hosts}, as host {} sees them. {problems}.\n",
         table.reporter

@@ -185,10 +185,8 @@ async fn relay_like_old_node(relay: TcpListener, node: String) {
 
 #[tokio::test]
 async fn bench_against_old_node_asks_for_upgrade() {
-    let (nodes, relay) = (
-        cluster().await,
-        TcpListener::bind("127.0.0.1:0").await.unwrap(),
-    );
+    let nodes = cluster().await;
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = relay.local_addr().unwrap().to_string();
     tokio::spawn(relay_like_old_node(relay, endpoints(&nodes[..1])));
     let (code, refused) = quorate(&address, BENCH).await;

@@ -184,10 +184,8 @@ async fn restore_sends_nothing_until_all_nodes_wait() {
     restoring.await.unwrap();
 
     // The error for a rejecting node also reports that another node has restored.
-    let (accepts, refuses) = (
-        restore_listener(ANY_PORT).await,
-        restore_listener(ANY_PORT).await,
-    );
+    let accepts = restore_listener(ANY_PORT).await;
+    let refuses = restore_listener(ANY_PORT).await;
     let [first, second] = [&accepts, &refuses].map(|listener| listener.local_addr().to_string());
     let refusing = tokio::spawn(refuses.restore(async |_| Err::<(), _>(BackupError::NotABackup)));
     let endpoints = format!("{first},{second}");

@@ -72,7 +72,8 @@ async fn json_flag_prints_results_as_json() {
     let file = directory.path().join("counters").display().to_string();
     let backup = value(&format!("backup {file}"), "checksum").await;
     let listener = restore_listener(ANY_PORT).await;
-    let (address, restore) = (listener.local_addr().to_string(), format!("restore {file}"));
+    let address = listener.local_addr().to_string();
+    let restore = format!("restore {file}");
     assert_eq!(
         tokio::join!(json_output(&address, &restore), accept_backup(listener)).0,
         backup

@@ -57,7 +57,8 @@ fn single_node<S: StateMachine + Default>() -> Node<S> {
 
 #[tokio::test]
 async fn public_listener_without_authentication_warns_at_every_start() {
-    let (log, node) = (Log::capture(), single_node::<Sum>());
+    let log = Log::capture();
+    let node = single_node::<Sum>();
     let warnings = || log.count("WARN", "need neither secret nor certificate");
     let closed =
         || ClientAccess::default().secret(Permission::Administer, Secret::new(SECRET).unwrap());
@@ -151,7 +152,8 @@ impl Queryable for Buggy {
 
 #[tokio::test]
 async fn panicking_request_is_rejected_and_logged_and_listener_continues() {
-    let (log, node) = (Log::capture(), single_node::<Buggy>());
+    let log = Log::capture();
+    let node = single_node::<Buggy>();
     let listener = ClientListenerConfig::default()
         .open("127.0.0.1:0", node)
         .await

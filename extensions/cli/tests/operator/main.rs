@@ -324,7 +324,8 @@ async fn local_backup_without_leader_succeeds() {
         nodes[0].0.known_leader().is_none()
     })
     .await;
-    let (address, directory) = (endpoints(&nodes[..1]), tempfile::tempdir().unwrap());
+    let address = endpoints(&nodes[..1]);
+    let directory = tempfile::tempdir().unwrap();
     let backup = format!("backup {}", directory.path().join("counters").display());
 
     let (code, refused) = quorate(&address, &backup).await;

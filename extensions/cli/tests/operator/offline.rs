@@ -49,8 +49,10 @@ fn start<S: StateMachine + Default>(
 
 #[tokio::test]
 async fn backup_to_standard_output_restores_from_standard_input() {
-    let (nodes, directory) = (cluster().await, tempfile::tempdir().unwrap());
-    let (members, directory) = (endpoints(&nodes[..3]), directory.path());
+    let nodes = cluster().await;
+    let directory = tempfile::tempdir().unwrap();
+    let members = endpoints(&nodes[..3]);
+    let directory = directory.path();
     let written = run_with_input(&members, directory, "backup -", &[]).await;
     assert!(
         written.status.success() && errors(&written).contains("backup of cluster counters"),

@@ -37,7 +37,8 @@ impl<S: Partition + Default> Hosts<S> {
     /// Starts `initial` hosts with these boundaries, and `joining` hosts that wait to be added.
     async fn start(initial: u64, joining: u64, cuts: &[&str]) -> Self {
         let setup = ClusterSetup::<Raft>::new("bank", 1..=initial).for_hosts();
-        let (mut partitions, mut listeners) = (Vec::new(), Vec::new());
+        let mut partitions = Vec::new();
+        let mut listeners = Vec::new();
         for id in 1..=initial + joining {
             let host = setup.start_host(id);
             let planner = PlannerConfig::default()
@@ -125,7 +126,8 @@ fn column(table: &Value, field: &str) -> Value {
 #[tokio::test]
 async fn subcommands_split_move_and_replace_a_host() {
     let hosts = Hosts::<Tablet>::start(3, 1, &[]).await;
-    let (_table, endpoint) = (hosts.table(), hosts.endpoint());
+    let _table = hosts.table();
+    let endpoint = hosts.endpoint();
     let done = async |arguments: &str, wanted: &str| {
         assert_eq!(
             run_until(&endpoint, &format!("partitions {arguments}"), wanted)
@@ -179,7 +181,8 @@ async fn subcommands_split_move_and_replace_a_host() {
 #[tokio::test]
 async fn client_without_admin_role_can_only_view() {
     let hosts = Hosts::<Tablet>::start(1, 0, &[]).await;
-    let (_table, directory) = (hosts.table(), tempfile::tempdir().unwrap());
+    let _table = hosts.table();
+    let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("bank").display().to_string();
     assert_eq!(
         quorate(&hosts.endpoint(), &format!("partitions backup {file}"))
@@ -254,22 +257,20 @@ async fn invalid_input_names_its_remedy() {
 
 #[tokio::test]
 async fn backup_under_load_and_split_restores_equal_sum_on_other_size() {
-    let (source, target) = (
-        Hosts::<Tablet>::start(3, 0, &["account/20"]).await,
-        Hosts::<Tablet>::start(2, 0, &[]).await,
-    );
-    let (table, restored, directory) =
-        (source.table(), target.table(), tempfile::tempdir().unwrap());
+    let source = Hosts::<Tablet>::start(3, 0, &["account/20"]).await;
+    let target = Hosts::<Tablet>::start(2, 0, &[]).await;
+    let table = source.table();
+    let restored = target.table();
+    let directory = tempfile::tempdir().unwrap();
     for number in 0..ACCOUNTS / 2 {
         transfer(&table, number, number + ACCOUNTS / 2)
             .await
             .unwrap();
     }
-    let (file, is_done) = (directory.path().join("bank"), AtomicBool::new(false));
-    let (backup, restore) = (
-        format!("partitions backup {}", file.display()),
-        format!("partitions restore {}", file.display()),
-    );
+    let file = directory.path().join("bank");
+    let is_done = AtomicBool::new(false);
+    let backup = format!("partitions backup {}", file.display());
+    let restore = format!("partitions restore {}", file.display());
     let load = join_all((0..4).map(async |mut number| {
         while !is_done.load(Ordering::Relaxed) {
             let _ = transfer(&table, number, number * 7 + 21).await;
@@ -361,10 +362,8 @@ impl Partition for Keys {
 
 #[tokio::test]
 async fn backup_of_plain_partitions_restores_only_onto_plain_partitions() {
-    let (source, target) = (
-        Hosts::<Keys>::start(3, 0, &["g", "p"]).await,
-        Hosts::<Keys>::start(1, 0, &["p"]).await,
-    );
+    let source = Hosts::<Keys>::start(3, 0, &["g", "p"]).await;
+    let target = Hosts::<Keys>::start(1, 0, &["p"]).await;
     for key in ["a", "h", "i"] {
         source.partitions[0].propose(key.into()).await.unwrap();
     }
@@ -374,10 +373,8 @@ async fn backup_of_plain_partitions_restores_only_onto_plain_partitions() {
         json_output(&source.endpoint(), &format!("partitions backup {file}")).await["partitions"],
         3
     );
-    let (restore, table_hosts) = (
-        format!("partitions restore {file}"),
-        Hosts::<Tablet>::start(1, 0, &[]).await,
-    );
+    let restore = format!("partitions restore {file}");
+    let table_hosts = Hosts::<Tablet>::start(1, 0, &[]).await;
     let _table = table_hosts.table();
     assert_eq!(
         json_error(
@@ -399,10 +396,8 @@ async fn backup_of_plain_partitions_restores_only_onto_plain_partitions() {
 }
 
 async fn get(address: std::net::SocketAddr, path: &str) -> String {
-    let (mut stream, mut response) = (
-        tokio::net::TcpStream::connect(address).await.unwrap(),
-        String::new(),
-    );
+    let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
+    let mut response = String::new();
     stream
         .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
         .await
@@ -415,7 +410,8 @@ async fn get(address: std::net::SocketAddr, path: &str) -> String {
 #[tokio::test]
 async fn lost_hosts_are_problems_of_status_wait_and_metrics() {
     let hosts = Hosts::<Tablet>::start(5, 0, &["m"]).await;
-    let (_table, endpoint) = (hosts.table(), hosts.endpoint());
+    let _table = hosts.table();
+    let endpoint = hosts.endpoint();
     run_until(&endpoint, "wait --timeout 1", "No problems.").await;
     hosts.network.isolate(5);
     let under_replicated =
@@ -487,10 +483,8 @@ fn remedies(status: &Value) -> Vec<String> {
 #[tokio::test]
 async fn status_remedies_on_hosts_of_partitions_work() {
     let mut hosts = Hosts::<Keys>::start(4, 1, &[]).await;
-    let (endpoint, joining) = (
-        hosts.endpoint(),
-        hosts.listeners[4].local_addr().to_string(),
-    );
+    let endpoint = hosts.endpoint();
+    let joining = hosts.listeners[4].local_addr().to_string();
     run_until(
         &joining,
         "status",
@@ -602,17 +596,16 @@ async fn offline_recovery_of_a_host_names_recovery_of_partitions() {
 #[ignore = "waits until locks count as stuck"]
 async fn stuck_locks_are_reported_resolved_and_their_partition_recovered() {
     let hosts = Hosts::<Tablet>::start(5, 0, &["m"]).await;
-    let (table, endpoint) = (hosts.table(), hosts.endpoint());
+    let table = hosts.table();
+    let endpoint = hosts.endpoint();
     run_until(&endpoint, "partitions transfer 1000001 4", "Host 4 leads").await;
-    let (name, write) = (
-        table.name("z"),
-        async |t: &mut quorate_transactions::Transaction| {
-            [4, 5]
-                .into_iter()
-                .for_each(|host| hosts.network.isolate(host));
-            t.put("z", 1_u8).and_then(|()| t.put("a", 1_u8))
-        },
-    );
+    let name = table.name("z");
+    let write = async |t: &mut quorate_transactions::Transaction| {
+        [4, 5]
+            .into_iter()
+            .for_each(|host| hosts.network.isolate(host));
+        t.put("z", 1_u8).and_then(|()| t.put("a", 1_u8))
+    };
     assert!(table.transact_as(&name, write).await.is_err());
     assert_eq!(
         run_until(&endpoint, "status --check", "blocked by stuck locks")

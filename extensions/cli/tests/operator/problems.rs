@@ -63,10 +63,8 @@ impl Member {
 
     /// Returns the response to a request of the page, with its status line and headers.
     async fn get(&self, path: &str) -> String {
-        let (mut stream, mut response) = (
-            TcpStream::connect(self.page.local_addr()).await.unwrap(),
-            String::new(),
-        );
+        let mut stream = TcpStream::connect(self.page.local_addr()).await.unwrap();
+        let mut response = String::new();
         stream
             .write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes())
             .await
@@ -94,10 +92,8 @@ impl Member {
                         .unwrap()
                         .iter()
                         .any(|problem| problem["kind"] == kind.name());
-                    let (metrics, label) = (
-                        self.get("/metrics").await,
-                        format!("kind=\"{}\"", kind.name()),
-                    );
+                    let metrics = self.get("/metrics").await;
+                    let label = format!("kind=\"{}\"", kind.name());
                     let mut series = metrics.lines().filter(|line| {
                         line.starts_with("quorate_problems{") && line.contains(&label)
                     });

@@ -142,7 +142,8 @@ async fn backup_and_catch_up_show_progress_bars() {
     }
     let network = LocalNetwork::new();
     let nodes = cluster_on(&network).await;
-    let (endpoints, directory) = (endpoints(&nodes[..3]), tempfile::tempdir().unwrap());
+    let endpoints = endpoints(&nodes[..3]);
+    let directory = tempfile::tempdir().unwrap();
     let backup = format!("backup {}", directory.path().join("counters").display());
     let mut terminal =
         Terminal::run_until_shown(&endpoints, &format!("{backup} --overwrite"), " B of ").await;

@@ -121,7 +121,8 @@ impl Import {
 
     /// Appends the pending events to the history, unless their revision is compacted.
     fn commit(&mut self) {
-        let (events, contents) = (mem::take(&mut self.events), &mut self.store.contents);
+        let events = mem::take(&mut self.events);
+        let contents = &mut self.store.contents;
         let mut compacted = contents.compacted();
         if !events.iter().all(is_consistent) {
             compacted = compacted.max(self.newest);
@@ -152,7 +153,8 @@ pub(super) fn is_consistent(event: &Event) -> bool {
 /// Writes that take revisions and versions as given, without checking them against the existing key.
 impl Contents {
     pub(super) fn put_verbatim(&mut self, pair: KeyValue) -> Event {
-        let (before, now) = (self.get(&pair.key).cloned(), Arc::new(pair));
+        let before = self.get(&pair.key).cloned();
+        let now = Arc::new(pair);
         self.insert_verbatim(now.clone());
         Event {
             now,

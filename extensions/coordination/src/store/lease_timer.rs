@@ -99,7 +99,8 @@ impl LeaseTimer {
     }
 
     fn record_progress(&mut self, store: &Store, now: Duration) {
-        let (clock_ms, next_serial) = (store.leases.clock_ms, store.leases.next_serial);
+        let clock_ms = store.leases.clock_ms;
+        let next_serial = store.leases.next_serial;
         let current = Progress {
             clock_ms,
             revision: store.contents.revision(),
@@ -149,7 +150,8 @@ impl LeaseTimer {
 
     /// Returns the leases whose deadline is at or before `until`. Forgets the deadlines of renewals that were superseded.
     fn due(&mut self, leases: &Leases, until: Duration) -> Vec<LeaseId> {
-        let (mut due, mut obsolete) = (Vec::new(), Vec::new());
+        let mut due = Vec::new();
+        let mut obsolete = Vec::new();
         for &(deadline, serial) in self.queue.range(..=(until, u64::MAX)) {
             match leases.by_serial(serial) {
                 Some(_) if due.len() == LEASES_PER_COMMAND_MAX => break,

@@ -130,7 +130,8 @@ impl Store {
         transaction: &Transaction,
         operations_max: usize,
     ) -> Result<TransactionAnswer, Refusal> {
-        let (mut contents, mut leases) = (self.contents.clone(), self.leases.clone());
+        let mut contents = self.contents.clone();
+        let mut leases = self.leases.clone();
         let plan = Plan::new(transaction, &contents, &leases, operations_max)?;
         Ok(WriteTxn::new(&mut contents, &mut leases).transact(transaction, plan))
     }
@@ -145,7 +146,8 @@ impl Store {
         command: Command,
         operations_max: usize,
     ) -> Answer {
-        let (before, added_bytes) = (self.contents.revision(), command.added_bytes_max());
+        let before = self.contents.revision();
+        let added_bytes = command.added_bytes_max();
         let response = self.execute(at, command, operations_max);
         let created: usize = self
             .contents

@@ -38,7 +38,8 @@ impl Plan {
         operations_max: usize,
     ) -> Result<Self, Refusal> {
         transaction.check_with_limit(operations_max)?;
-        let (keys_left, bytes_left) = (KEYS_MAX, BYTES_MAX);
+        let keys_left = KEYS_MAX;
+        let bytes_left = BYTES_MAX;
         let mut planner = Planner {
             contents,
             leases,
@@ -150,7 +151,9 @@ impl<'a> Planner<'a> {
         revision: Option<Revision>,
         returned: u64,
     ) -> Result<(), Refusal> {
-        let (mut keys, mut returned_count, mut bytes) = (0, 0, self.puts_within(range));
+        let mut keys = 0;
+        let mut returned_count = 0;
+        let mut bytes = self.puts_within(range);
         let revision = revision.unwrap_or_else(|| self.contents.revision());
         let _ = self.contents.visit_while(range, revision, |pair| {
             keys += 1;

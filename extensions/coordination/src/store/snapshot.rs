@@ -65,7 +65,8 @@ impl Snapshot for StoreSnapshot {
             write_numbers(out, [id.0.cast_unsigned(), lease.ttl_seconds, lease.end_ms])?;
         }
         out.write_all(&[END])?;
-        let (mut written, mut oldest) = (Ok(()), contents.compacted().prev());
+        let mut written = Ok(());
+        let mut oldest = contents.compacted().prev();
         if mutated("store/snapshot-of-the-newest-keys") {
             oldest = contents.revision();
         }
@@ -133,7 +134,8 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
         contents, leases, ..
     } = &mut store;
     let [revision, compacted, time, clock_ms] = read_numbers(from)?;
-    let (revision, compacted) = (Revision(revision), Revision(compacted));
+    let revision = Revision(revision);
+    let compacted = Revision(compacted);
     leases.source = TimeSource::decode(time);
     leases.clock_ms = clock_ms;
     leases.next_serial = first_serial;
@@ -144,7 +146,8 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
     while read_tag(from)? != END {
         let [create, modified, version] = read_numbers(from)?;
         let (lease, key, value) = read_content(from)?;
-        let (create_revision, mod_revision) = (Revision(create), Revision(modified));
+        let create_revision = Revision(create);
+        let mod_revision = Revision(modified);
         contents.insert_verbatim(Arc::new(KeyValue {
             key,
             value,
@@ -168,7 +171,8 @@ pub(crate) fn read(from: &mut dyn Read, first_serial: u64) -> Result<Store, Fail
             } else {
                 [0; 2]
             };
-            let (create_revision, mod_revision) = (Revision(create), Revision(at));
+            let create_revision = Revision(create);
+            let mod_revision = Revision(at);
             let (lease, key, value) = read_content(from)?;
             events.push(match kind {
                 DELETE => contents.delete_verbatim(key),
@@ -220,10 +224,8 @@ fn read_numbers<const N: usize>(from: &mut impl Read) -> io::Result<[u64; N]> {
 
 fn read_content(from: &mut impl Read) -> io::Result<(Option<LeaseId>, Bytes, Bytes)> {
     let [lease] = read_numbers(from)?;
-    let (key_len, value_len) = (
-        u32::from_le_bytes(read_array(from)?),
-        u32::from_le_bytes(read_array(from)?),
-    );
+    let key_len = u32::from_le_bytes(read_array(from)?);
+    let value_len = u32::from_le_bytes(read_array(from)?);
     let lease = Some(LeaseId(lease.cast_signed())).filter(|lease| lease.0 != 0);
     Ok((
         lease,

@@ -101,7 +101,8 @@ impl<'a> WriteTxn<'a> {
                 Step::Transaction(Branches {
                     success, failure, ..
                 }) => {
-                    let (succeeded, at) = (plan.next_outcome(), answers.len());
+                    let succeeded = plan.next_outcome();
+                    let at = answers.len();
                     answers.push(OperationAnswer::Transaction {
                         succeeded,
                         answers: 0,

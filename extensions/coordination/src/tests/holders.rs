@@ -98,7 +98,8 @@ impl Holders {
             ) => {
                 let ttl = Duration::from_secs(*ttl_seconds);
                 let ends_at = now + Duration::from_millis(rng.below(6_000));
-                let (until, renews_at) = (sent_at + ttl, now + ttl / RENEWALS_PER_TTL);
+                let until = sent_at + ttl;
+                let renews_at = now + ttl / RENEWALS_PER_TTL;
                 self.holders.insert(
                     *lease,
                     Holder {

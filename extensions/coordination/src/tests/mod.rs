@@ -126,7 +126,9 @@ fn options<E: Engine>() -> E::Options {
 fn simulate<E: Engine>(seed: u64) -> Report {
     let mut run = run_of(seed).serving(Service::new(seed, None)).logging();
     run.go_with::<E>(|_| options::<E>()).unwrap_or_else(|failed| {
-        let (trace, engine, again) = (run.told.join("\n"), E::NAME, seed..seed + 1);
+        let trace = run.told.join("\n");
+        let engine = E::NAME;
+        let again = seed..seed + 1;
         panic!(
             "{trace}\nseed {seed} on {engine} violates: {}: {}\nagain: QUORATE_SEEDS={again:?} cargo test -p quorate-coordination --lib under_all_faults -- --include-ignored",
             failed.0.property, failed.0.what
@@ -182,6 +184,7 @@ fn lease_under_log_time_jumps_never_expires_early() {
 
 #[test]
 fn simulation_with_same_seed_is_deterministic() {
-    let (one, other) = (simulate::<Raft>(2), simulate::<Raft>(2));
+    let one = simulate::<Raft>(2);
+    let other = simulate::<Raft>(2);
     assert_eq!((one.trace, one.counts), (other.trace, other.counts));
 }

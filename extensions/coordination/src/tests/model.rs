@@ -146,7 +146,8 @@ impl Model {
         transaction: &Transaction,
     ) -> Result<TransactionAnswer, Refusal> {
         transaction.check()?;
-        let (mut pending, mut answers) = (self.pending(), Vec::new());
+        let mut pending = self.pending();
+        let mut answers = Vec::new();
         let succeeded = self.execute(Branches::of(transaction), &mut pending, &mut answers)?;
         self.commit(pending);
         Ok(TransactionAnswer {

@@ -92,8 +92,9 @@ impl Order {
             }
         };
         let leases = model.leases.keys().copied().collect();
-        let (compacted, revision, size_bytes) =
-            (model.compacted, model.revision(), store.size_bytes());
+        let compacted = model.compacted;
+        let revision = model.revision();
+        let size_bytes = store.size_bytes();
         self.steps.push(Step {
             response,
             compacted,
@@ -121,10 +122,8 @@ impl Order {
             .copied()
             .filter(has_expired)
             .collect();
-        let (newest, keys) = (
-            self.model.revision(),
-            self.model.keys_at(self.model.revision()),
-        );
+        let newest = self.model.revision();
+        let keys = self.model.keys_at(self.model.revision());
         expired.sort_by_key(|lease| {
             let mut events = store
                 .contents()
@@ -145,7 +144,8 @@ impl Order {
         response: &Answer,
         findings: &mut Findings,
     ) {
-        let (node, expected) = (replica.node, &self.steps[replica.applied - 1].response);
+        let node = replica.node;
+        let expected = &self.steps[replica.applied - 1].response;
         findings.require(RESPONSES, response == expected, || {
             format!("node {node}: {response:?}, not {expected:?}")
         });
@@ -157,13 +157,15 @@ impl Order {
             return;
         };
         let Replica { node, store, .. } = replica;
-        let (all, revisions) = (RangeQuery::new(KeyRange::all()), self.revisions(replica));
+        let all = RangeQuery::new(KeyRange::all());
+        let revisions = self.revisions(replica);
         let actual = (store.contents().compacted(), store.contents().range(&all));
         let expected = (step.compacted, self.model.read(&all, revisions));
         findings.require(STATES, actual == expected, || {
             format!("node {node}: {actual:?}, not {expected:?}")
         });
-        let (actual, expected) = (store.size_bytes(), step.size_bytes);
+        let actual = store.size_bytes();
+        let expected = step.size_bytes;
         findings.require(STATES, actual == expected, || {
             format!("node {node}: {actual} bytes, not {expected}")
         });
@@ -195,7 +197,8 @@ impl Order {
         query: &RangeQuery,
         findings: &mut Findings,
     ) {
-        let (node, read) = (replica.node, replica.store.contents().range(query));
+        let node = replica.node;
+        let read = replica.store.contents().range(query);
         let expected = self.model.read(query, self.revisions(replica));
         findings.require(READS, read == expected, || {
             format!("node {node}, {query:?}: {read:?}, not {expected:?}")

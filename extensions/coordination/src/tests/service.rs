@@ -166,10 +166,8 @@ impl Service {
             if state.tick.is_some() || node.clock < state.sleeps_until {
                 continue;
             }
-            let (clock, leads) = (
-                self.replicas[&node.id].store.lease_clock(),
-                node.leader == Some(node.id),
-            );
+            let clock = self.replicas[&node.id].store.lease_clock();
+            let leads = node.leader == Some(node.id);
             match state
                 .ticker
                 .look(clock, node.clock.since(Time::ZERO), leads)
@@ -262,10 +260,8 @@ impl Workload for Service {
             findings,
             ..
         } = self;
-        let (replica, call) = (
-            self.replicas.get_mut(&node).unwrap(),
-            self.calls.get_mut(&request).unwrap(),
-        );
+        let replica = self.replicas.get_mut(&node).unwrap();
+        let call = self.calls.get_mut(&request).unwrap();
         let Kind::Command(sent, response) = &mut call.kind else {
             panic!("{call:?} is in the log")
         };

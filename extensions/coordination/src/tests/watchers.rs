@@ -61,7 +61,8 @@ impl Watcher {
         rng: &mut Random,
         findings: &mut Findings,
     ) -> Self {
-        let (range, (_, newest)) = (requests::range(rng), order.revisions(replica).into_inner());
+        let range = requests::range(rng);
+        let (_, newest) = order.revisions(replica).into_inner();
         let first = (!rng.one_in(4)).then(|| requests::revision(rng, newest.next()));
         let next = first.unwrap_or(newest.next());
         findings.count(match first {
@@ -133,7 +134,8 @@ impl Watcher {
         order: &Order,
         findings: &mut Findings,
     ) -> bool {
-        let (node, (compacted, newest)) = (self.node, order.revisions(replica).into_inner());
+        let node = self.node;
+        let (compacted, newest) = order.revisions(replica).into_inner();
         self.check_progress(newest, &order.model, findings);
         let Some(open) = self.open.as_mut().filter(|_| now >= self.sleeps_until) else {
             return true;
@@ -156,10 +158,8 @@ impl Watcher {
                 findings.require(RELIABLE, undelivered.is_empty(), || {
                     format!("node {node} withholds {undelivered:?}")
                 });
-                let (progress, expected) = (
-                    open.watch.progress(),
-                    (newest.next() >= open.first).then_some(newest),
-                );
+                let progress = open.watch.progress();
+                let expected = (newest.next() >= open.first).then_some(newest);
                 findings.require(BOOKMARKABLE, progress == expected, || {
                     format!("{progress:?}, not {expected:?}")
                 });
@@ -212,10 +212,8 @@ impl Watcher {
         model: &Model,
         findings: &mut Findings,
     ) {
-        let (delivered, expected) = (
-            &changes.events,
-            model.changes(&self.range, self.next, changes.revision),
-        );
+        let delivered = &changes.events;
+        let expected = model.changes(&self.range, self.next, changes.revision);
         let mut require = |property, holds| {
             let Self {
                 node, range, next, ..
@@ -224,7 +222,8 @@ impl Watcher {
                 format!("node {node}, {range:?} at {next}: {changes:?}, not {expected:?}")
             });
         };
-        let (at, last) = (|event: &Event| event.now.mod_revision, delivered.last());
+        let at = |event: &Event| event.now.mod_revision;
+        let last = delivered.last();
         let positions = |events: &[Event]| {
             events
                 .iter()

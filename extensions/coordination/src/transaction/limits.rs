@@ -102,7 +102,8 @@ impl<'a> WriteSet<'a> {
         }
         for step in steps(operations) {
             if let Step::Transaction(inner) = step {
-                let (success, failure) = (Self::of(inner.success)?, Self::of(inner.failure)?);
+                let success = Self::of(inner.success)?;
+                let failure = Self::of(inner.failure)?;
                 // Only a single branch is executed, so both branches may put the same key.
                 let (puts, _) = union(success.puts, failure.puts);
                 if changes.deletes.contain_any(&puts) {

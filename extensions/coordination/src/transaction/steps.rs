@@ -54,7 +54,8 @@ pub(crate) fn steps(mut operations: &[Operation]) -> impl Iterator<Item = Step<'
                     rest = left;
                     taken
                 };
-                let (success, failure) = (take(*success), take(*failure));
+                let success = take(*success);
+                let failure = take(*failure);
                 Step::Transaction(Branches {
                     conditions,
                     success,

@@ -132,7 +132,8 @@ impl Dispatcher {
     pub(super) fn register(&self, range: &KeyRange, first: Revision) -> (WatchId, Arc<Inbox>) {
         let mut state = self.state();
         state.last_id += 1;
-        let (id, inbox) = (state.last_id, Arc::<Inbox>::default());
+        let id = state.last_id;
+        let inbox = Arc::<Inbox>::default();
         if first <= state.revision {
             lock(&inbox.pending).behind_from = Some(first);
         }

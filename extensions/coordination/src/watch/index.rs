@@ -52,7 +52,8 @@ impl WatchIndex {
 
     /// Returns the IDs of the watches that match any of `events`, sorted and without duplicates.
     pub(super) fn matching(&self, events: &[Event]) -> Vec<WatchId> {
-        let (mut found, mut distinct) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut distinct = 0;
         for key in events.iter().map(|event| &event.now.key[..]) {
             found.extend(self.keys.get(key).into_iter().flatten());
             for length in self

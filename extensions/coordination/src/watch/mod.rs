@@ -191,7 +191,8 @@ impl Watch {
                 .iter()
                 .any(|event| self.range.contains(&event.now.key))
         };
-        let (mut found, mut read_upto) = (Vec::new(), newest);
+        let mut found = Vec::new();
+        let mut read_upto = newest;
         for (scanned, (revision, events)) in (1..).zip(changes.since(first)) {
             if is_match(events) {
                 found.push((revision, events.clone()));

@@ -115,7 +115,9 @@ fn apply(store: &mut Store, index: u64, command: Command) {
 proptest! {
     #[test]
     fn watch_delivers_every_change_once_in_order(steps in vec(step(), 1..60)) {
-        let (mut store, mut watchers, mut history) = (Store::default(), Vec::<Watcher>::new(), Vec::new());
+        let mut store = Store::default();
+        let mut watchers = Vec::<Watcher>::new();
+        let mut history = Vec::new();
         for (index, step) in (1..).zip(steps) {
             let newest = store.contents().revision();
             match step {

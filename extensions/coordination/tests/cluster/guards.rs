@@ -45,7 +45,8 @@ pub(crate) async fn lock_of_partitioned_holder_is_lost_before_next_grant<E: Engi
     let leadership = a.lease(SHORT).await.unwrap().elect("e", "a").await.unwrap();
     setup.network.isolate(1);
     let (next, next_leader) = tokio::join!(b.lock("l"), b.elect("e", "b"));
-    let (next, next_leader) = (next.unwrap(), next_leader.unwrap());
+    let next = next.unwrap();
+    let next_leader = next_leader.unwrap();
     assert!(lock.lease().is_lost() && leadership.lease().is_lost());
     lock.lost().await;
     leadership.lost().await;

@@ -29,11 +29,9 @@ pub(crate) async fn run(arguments: &[String]) -> Result<(), Failure> {
     let [expected, private, public, seeds, data] = arguments else {
         return Err("expected 5 arguments".into());
     };
-    let (expected, public, secret) = (
-        expected.parse()?,
-        format!("127.0.0.1:{public}"),
-        Secret::new([7; 32])?,
-    );
+    let expected = expected.parse()?;
+    let public = format!("127.0.0.1:{public}");
+    let secret = Secret::new([7; 32])?;
     let config = DiscoveryConfig::default()
         .expected(expected)
         .secret(Some(secret.clone()));

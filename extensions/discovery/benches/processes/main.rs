@@ -31,7 +31,8 @@ fn main() -> Result<(), Failure> {
     if let Some(arguments) = process::arguments() {
         return machine::run(&arguments);
     }
-    let (only, rounds) = (number("--machines", 0)? as usize, number("--rounds", 5)?);
+    let only = number("--machines", 0)? as usize;
+    let rounds = number("--rounds", 5)?;
     println!(
         "Seconds after the last start, and after the kill: median (longest) of {rounds} rounds\n"
     );
@@ -70,7 +71,8 @@ fn now() -> f64 {
 
 /// Runs a single round, and returns the table's 5 columns in seconds.
 fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
-    let (directory, mut rng) = (tempfile::tempdir()?, StdRng::seed_from_u64(seed));
+    let directory = tempfile::tempdir()?;
+    let mut rng = StdRng::seed_from_u64(seed);
     let mut ports: Vec<Ports> = (0..machines)
         .map(|_| free_ports())
         .map(|[private, public]| Ports { private, public })
@@ -82,7 +84,8 @@ fn round(machines: usize, seed: u64) -> Result<[f64; 5], Failure> {
         .map(|it| format!("127.0.0.1:{}", it.public))
         .collect();
     ports.shuffle(&mut rng);
-    let (mut processes, mut started) = (Vec::new(), 0.0);
+    let mut processes = Vec::new();
+    let mut started = 0.0;
     for Ports { private, public } in ports {
         sleep(Duration::from_millis(
             rng.random_range(0..4000) / machines as u64,

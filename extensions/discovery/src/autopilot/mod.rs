@@ -119,7 +119,9 @@ pub(crate) struct Autopilot {
 
 impl Autopilot {
     pub(crate) fn new(policy: Policy) -> Self {
-        let (members, machines, failed) = (Vec::new(), Vec::new(), Vec::new());
+        let members = Vec::new();
+        let machines = Vec::new();
+        let failed = Vec::new();
         Self {
             policy,
             now: Duration::ZERO,

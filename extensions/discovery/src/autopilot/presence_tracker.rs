@@ -109,7 +109,8 @@ mod tests {
         let seen = [(0, false), (1, true), (9, false), (60, false), (61, true)];
         let presences = seen
             .map(|(at, has_leader)| tracker.observe(Duration::from_secs(at), false, has_leader));
-        let (returning, member) = (Presence::Returning, Presence::Member);
+        let returning = Presence::Returning;
+        let member = Presence::Member;
         assert_eq!(presences, [returning, member, member, returning, member]);
     }
 

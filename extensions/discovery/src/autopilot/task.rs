@@ -51,10 +51,8 @@ impl<S: StateMachine> Task<S> {
         commands: mpsc::Sender<Command>,
         policy: Policy,
     ) -> Self {
-        let (autopilot, presence) = (
-            Autopilot::new(policy),
-            PresenceTracker::new(policy.replace_after),
-        );
+        let autopilot = Autopilot::new(policy);
+        let presence = PresenceTracker::new(policy.replace_after);
         Self {
             node,
             machines,
@@ -205,7 +203,8 @@ impl<S: StateMachine> Task<S> {
             };
             let thresholds_passed = WARN_AFTER.iter().filter(|after| silence >= **after).count();
             if self.warnings.insert(node, thresholds_passed) != Some(thresholds_passed) {
-                let (address, seconds) = (&machine.address, silence.as_secs_f64());
+                let address = &machine.address;
+                let seconds = silence.as_secs_f64();
                 self.node.warn(format!(
                     "node {node} at {address} is suspected to be dead: silent for {seconds:.0} s"
                 ));

@@ -15,8 +15,10 @@ fn address(host: u64) -> String {
 }
 
 fn machine(node: u64, host: u64, suspected_for: Option<Duration>) -> Machine {
-    let (id, endpoint) = (MachineId(node), ([10, 0, 0, 1], 1).into());
-    let (address, node) = (address(host), Some(NodeId(node)));
+    let id = MachineId(node);
+    let endpoint = ([10, 0, 0, 1], 1).into();
+    let address = address(host);
+    let node = Some(NodeId(node));
     Machine {
         id,
         address,

@@ -65,7 +65,8 @@ impl Autopilot {
     }
 
     pub(super) fn promotions(&self) -> Vec<Planned> {
-        let (voters, wanted) = (self.voters().count(), self.voters_wanted());
+        let voters = self.voters().count();
+        let wanted = self.voters_wanted();
         let standbys = if voters < wanted {
             self.standbys(None)
         } else {
@@ -104,7 +105,8 @@ impl Autopilot {
     /// Returns the demotion of a surplus voter. Every connected member must permit it, so that a single wrong command line cannot reduce
     /// the fault tolerance.
     pub(super) fn demotion(&self) -> Option<Planned> {
-        let (voters, wanted) = (self.voters().count(), self.voters_wanted());
+        let voters = self.voters().count();
+        let wanted = self.voters_wanted();
         if voters <= wanted
             || !self
                 .connected_profiles()
@@ -135,7 +137,8 @@ impl Autopilot {
         if !self.voters().all(|voter| voter.is_connected) {
             return None;
         }
-        let (zones, voters) = (self.zones_without(None), self.voters().count());
+        let zones = self.zones_without(None);
+        let voters = self.voters().count();
         let count = |member: &Member| zones.count(self.zone(member));
         let voter = self
             .voters()

@@ -118,7 +118,8 @@ impl Simulation {
                 let seen = |machine| {
                     side(machine) == side(at as u64) && (!is_view_wrong || machine != hidden)
                 };
-                let (view, random) = (self.view(seen, seeds), self.rng.random());
+                let view = self.view(seen, seeds);
+                let random = self.rng.random();
                 let outbox = self.machines[at].bootstrap.tick(self.now, &view, random);
                 self.send(at, outbox, faults);
             }

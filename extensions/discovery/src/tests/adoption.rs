@@ -233,10 +233,8 @@ fn waiting_machine_names_silent_seeds_and_udp() {
     let mut network = Network::new(1, 3, None);
     network.start(0, None);
     network.run(5 * SECOND);
-    let (text, silent) = (
-        waiting_for(&network, 0),
-        format!("(UDP) at {}, {};", endpoint(1), endpoint(2)),
-    );
+    let text = waiting_for(&network, 0);
+    let silent = format!("(UDP) at {}, {};", endpoint(1), endpoint(2));
     assert!(
         text.starts_with("1 of 3") && text.contains(&silent) && text.contains("for UDP"),
         "{text}"
@@ -260,10 +258,8 @@ fn cluster_without_machine_at_any_seed_reports_seeds() {
 
 #[test]
 fn debounce_passes_only_uninterrupted_conditions() {
-    let (mut debounce, condition) = (
-        Debounce::default(),
-        Condition::warning(ProblemKind::Discovery, "", ""),
-    );
+    let mut debounce = Debounce::default();
+    let condition = Condition::warning(ProblemKind::Discovery, "", "");
     let passed = [
         (0, true),
         (4, true),

@@ -56,8 +56,8 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
         .collect();
     let assigned = watch::Sender::new(Ok(true));
     while nodes[0].add_learner(4, &addresses[3]).await.is_err() {}
-    let ((gossip_sender, gossip_receiver), (commands, mut command_receiver)) =
-        (watch::channel(Vec::new()), mpsc::channel(8));
+    let (gossip_sender, gossip_receiver) = watch::channel(Vec::new());
+    let (commands, mut command_receiver) = mpsc::channel(8);
     tokio::spawn(async move { while command_receiver.recv().await.is_some() {} });
     let policy = Policy {
         voters: 3,
@@ -80,13 +80,12 @@ async fn false_gossip_causes_no_data_loss_divergence_or_second_leader() {
     let mut requests: Vec<_> = nodes.iter().map(follow).collect();
 
     let mut rng = StdRng::seed_from_u64(3);
-    let (mut acknowledged, mut leaders) = (Vec::new(), BTreeMap::new());
+    let mut acknowledged = Vec::new();
+    let mut leaders = BTreeMap::new();
     for round in 0..150 {
         gossip_sender.send_replace(false_gossip(&mut rng, &addresses));
-        let (node, address) = (
-            rng.random_bool(0.5).then(|| rng.random_range(1..6)),
-            rng.random_range(0..6),
-        );
+        let node = rng.random_bool(0.5).then(|| rng.random_range(1..6));
+        let address = rng.random_range(0..6);
         let request = JoinRequest {
             machine: MachineId(9),
             node,

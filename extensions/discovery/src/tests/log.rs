@@ -195,10 +195,8 @@ impl Network {
     /// Simulates a poll of the autopilot task on the machine `at`.
     pub(super) fn poll(&mut self, at: usize) {
         self.processes.get_mut(&at).unwrap().polls_at = self.now + POLL_INTERVAL;
-        let (process, leader) = (
-            &self.processes[&at],
-            self.log.leader.and_then(|it| self.processes.get(&it)),
-        );
+        let process = &self.processes[&at];
+        let leader = self.log.leader.and_then(|it| self.processes.get(&it));
         let hint = leader
             .zip(process.node())
             .and_then(|(leader, node)| leader.hints.get(&node));
@@ -206,7 +204,8 @@ impl Network {
         if self.processes[&at].node().is_none() {
             return;
         }
-        let (leader, is_member) = (self.leader_of(at), self.log.is_member(&self.processes[&at]));
+        let leader = self.leader_of(at);
+        let is_member = self.log.is_member(&self.processes[&at]);
         let sees_removal = self.log.pending_removals.remove(&at);
         if leader == Some(at) {
             self.record_addresses(at);
@@ -245,7 +244,8 @@ impl Network {
     }
 
     fn observe(&mut self, at: usize) {
-        let (connected, process) = (self.connected(at), &self.processes[&at]);
+        let connected = self.connected(at);
+        let process = &self.processes[&at];
         let member = |(node, entry): (&u64, &Entry)| Member {
             node: NodeId(*node),
             is_voter: entry.is_voter,

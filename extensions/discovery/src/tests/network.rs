@@ -117,13 +117,11 @@ impl Network {
         };
         let mut seeds = Seeds::new(SEEDS);
         (0..SEEDS).for_each(|seed| seeds.resolve(seed, vec![endpoint(seed)]));
-        let (state, rng) = (
-            State {
-                start: state.start + 1,
-                ..state
-            },
-            StdRng::seed_from_u64(self.rng.random()),
-        );
+        let state = State {
+            start: state.start + 1,
+            ..state
+        };
+        let rng = StdRng::seed_from_u64(self.rng.random());
         let process = Process {
             agent: Agent::new(state, location, seeds, profile, policy, rng),
             autopilot: Autopilot::new(policy),
@@ -156,7 +154,8 @@ impl Network {
         time_max: Duration,
         condition: impl Fn(&Self) -> bool,
     ) -> Option<Duration> {
-        let (began, end) = (self.now, self.now + time_max);
+        let began = self.now;
+        let end = self.now + time_max;
         while !condition(self) {
             let arrives_at = self
                 .in_flight

@@ -43,7 +43,8 @@ fn recode<T: for<'a> Deserialize<'a>>(value: &impl Serialize) -> T {
 fn digest_with_profile_is_plain_digest_for_released_version() {
     let mut rng = StdRng::seed_from_u64(1);
     for _ in 0..200 {
-        let (digest, zone) = (rng.random(), Some("ü".repeat(rng.random_range(0..200))));
+        let digest = rng.random();
+        let zone = Some("ü".repeat(rng.random_range(0..200)));
         let profile = Profile {
             zone,
             ..Profile::new(rng.random_range(1..1000), rng.random_range(1..15))

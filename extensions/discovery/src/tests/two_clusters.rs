@@ -38,7 +38,9 @@ fn member(cluster: u64) -> Record {
 
 #[test]
 fn machine_with_cluster_id_ignores_members_of_other_cluster() {
-    let (me, ours, other) = (MachineId(9), member(1), member(2));
+    let me = MachineId(9);
+    let ours = member(1);
+    let other = member(2);
     let at = Location {
         endpoint: endpoint(9),
         address: endpoint(9).to_string(),

@@ -46,7 +46,8 @@ impl Baseline {
 }
 
 fn probe(mut sample: impl FnMut() -> Result<Duration, Failure>) -> Result<Latency, Failure> {
-    let (begin, mut latency) = (Instant::now(), Latency::default());
+    let begin = Instant::now();
+    let mut latency = Latency::default();
     while latency.count() == 0 || (latency.count() < SAMPLES_MAX && begin.elapsed() < PROBE_TIME) {
         latency.record(sample()?);
     }

@@ -124,7 +124,8 @@ pub async fn put_all(
     key: fn(usize) -> String,
     value: &'static [u8],
 ) -> Result<(), Failure> {
-    let (counter, mut running) = (Arc::new(AtomicUsize::new(0)), JoinSet::new());
+    let counter = Arc::new(AtomicUsize::new(0));
+    let mut running = JoinSet::new();
     for client in clients {
         let counter = counter.clone();
         running.spawn(async move {

@@ -44,7 +44,8 @@ pub fn uniform_network(hosts: usize, round_trip: Duration) -> Result<Network, Fa
 impl Cluster {
     /// Starts a member on each host of `network`. Does not wait for a leader.
     pub fn start(program: &Program, network: Network) -> Result<Self, Failure> {
-        let (program, directory) = (program.clone(), TempDir::new()?);
+        let program = program.clone();
+        let directory = TempDir::new()?;
         let mut cluster = Self {
             program,
             network,
@@ -57,7 +58,8 @@ impl Cluster {
             .map(|host| format!("n{host}={}", cluster.url(host, PEER_PORT)));
         let peers = peers.collect::<Vec<_>>().join(",");
         for host in hosts {
-            let (url, peer_url) = (cluster.url(host, CLIENT_PORT), cluster.url(host, PEER_PORT));
+            let url = cluster.url(host, CLIENT_PORT);
+            let peer_url = cluster.url(host, PEER_PORT);
             let mut command = cluster.network.command_on(host, &cluster.program.path);
             command
                 .args(&cluster.program.flags)
@@ -124,7 +126,8 @@ impl Cluster {
         work: impl AsyncFnOnce(Vec<Client>) -> Result<T, Failure> + Send,
     ) -> Result<T, Failure> {
         self.network.run_on(hosts[0], || {
-            let (runtime, mut clients) = (runtime()?, Vec::new());
+            let runtime = runtime()?;
+            let mut clients = Vec::new();
             for &host in hosts {
                 let connect = || runtime.block_on(Client::many(&self.client_url(host), count));
                 clients.extend(self.network.run_on(host, connect)??);
@@ -146,7 +149,8 @@ impl Cluster {
 
     /// Waits for a leader, and returns its host. Under a leaderless engine, returns the first available member.
     pub fn leader(&self) -> Result<usize, Failure> {
-        let (begin, name) = (Instant::now(), &self.program.name);
+        let begin = Instant::now();
+        let name = &self.program.name;
         for host in (0..self.network.hosts())
             .cycle()
             .take_while(|_| begin.elapsed() < TIMEOUT)

@@ -71,7 +71,8 @@ async fn write_through(
 ) -> Result<Figures, Failure> {
     let writes = watch::Sender::new(Vec::<Write>::new());
     let send = || {
-        let (index, writes) = (writes.borrow().len(), writes.clone());
+        let index = writes.borrow().len();
+        let writes = writes.clone();
         writes.send_modify(|writes| {
             writes.push(Write {
                 sent: Instant::now(),
@@ -88,7 +89,8 @@ async fn write_through(
     let fail_over = async {
         sleep(MARGIN).await;
         inject()?;
-        let (injected, mut observed) = (Instant::now(), writes.subscribe());
+        let injected = Instant::now();
+        let mut observed = writes.subscribe();
         observed
             .wait_for(|writes| {
                 writes

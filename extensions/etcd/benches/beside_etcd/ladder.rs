@@ -48,7 +48,8 @@ impl Contestant {
 
     fn run(&mut self, rate: u32, time: Duration, options: &Options) -> Result<Step, Failure> {
         let leader = self.cluster.leader()?;
-        let (mut load, before) = (OpenLoop::new(time), self.cluster.snapshots(leader)?);
+        let mut load = OpenLoop::new(time);
+        let before = self.cluster.snapshots(leader)?;
         load.warm_up = options.seconds / 5;
         let step = open_loop(&self.cluster, &[leader], Request::Write(VALUE), load, rate)?;
         self.snapshots += self.cluster.snapshots(leader)?.difference(&before).count();
@@ -65,7 +66,8 @@ impl Contestant {
         let Some(best) = self.series.highest_within(bound).cloned() else {
             return Ok(format!("none | - | {} | - | - | -", self.snapshots));
         };
-        let (rate, in_ladder) = (best.offered_per_second, self.snapshots);
+        let rate = best.offered_per_second;
+        let in_ladder = self.snapshots;
         let interval = self.cluster.program.writes_per_snapshot(VALUE.len());
         let until_due = Duration::from_secs((interval - self.writes % interval) as u64) / rate;
         let time = (until_due + 2 * options.seconds).min(LONG_RUN_STEPS_MAX * options.seconds);
@@ -92,7 +94,8 @@ impl Contestant {
 
 /// Prints a table of steps for each round trip and a summary, and writes the plot.
 pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
-    let (mut reports, mut summary) = (Vec::new(), Vec::new());
+    let mut reports = Vec::new();
+    let mut summary = Vec::new();
     for (round_trip, bound) in NETWORKS {
         let bound = options.bound_ms.map_or(bound, Duration::from_millis);
         let clusters = Cluster::start_each(programs, 3, round_trip)?;
@@ -102,10 +105,8 @@ pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
         } = Baseline::measure(&clusters[0].network)?;
         let mut contestants: Vec<_> = clusters.into_iter().map(Contestant::new).collect();
         climb(&mut contestants, bound, options)?;
-        let (round_trip, series) = (
-            milliseconds(round_trip),
-            contestants.iter().map(|one| one.series.clone()),
-        );
+        let round_trip = milliseconds(round_trip);
+        let series = contestants.iter().map(|one| one.series.clone());
         let report = Report::new(
             format!("Writes of 1 KiB, round trip of {round_trip} ms"),
             bound,
@@ -117,7 +118,8 @@ pub fn measure(programs: &[Program], options: &Options) -> Result<(), Failure> {
         );
         for contestant in &mut contestants {
             let cells = contestant.run_through_snapshot(bound, options)?;
-            let (name, bound) = (&contestant.series.name, report.latency_bound_ms);
+            let name = &contestant.series.name;
+            let bound = report.latency_bound_ms;
             summary.push(format!(
                 "| {round_trip} | {bound} | {name} | {cells} | {bare} | {sync} |"
             ));

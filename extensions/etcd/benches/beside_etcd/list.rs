@@ -57,8 +57,10 @@ fn print_row(cluster: &Cluster, url: &str, options: &Options) -> Result<(), Fail
     let fill_rate = options.keys as f64 / begin.elapsed().as_secs_f64();
     cluster.settle()?;
     let resident = cluster.gigabytes("VmRSS:")?;
-    let (mut seconds, mut put_latencies, mut sync_latencies, mut baseline_latencies) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut seconds = Vec::new();
+    let mut put_latencies = Vec::new();
+    let mut sync_latencies = Vec::new();
+    let mut baseline_latencies = Vec::new();
     for _ in 0..options.rounds.get() {
         let (time, slowest_put, slowest_sync) =
             with_concurrent_puts(url, || runtime.block_on(list(url, options.keys)))?;
@@ -72,11 +74,9 @@ fn print_row(cluster: &Cluster, url: &str, options: &Options) -> Result<(), Fail
         };
         baseline_latencies.push(with_concurrent_puts(url, wait)?.1);
     }
-    let (name, peak, seconds) = (
-        &cluster.program.name,
-        cluster.gigabytes("VmHWM:")?,
-        median(&seconds),
-    );
+    let name = &cluster.program.name;
+    let peak = cluster.gigabytes("VmHWM:")?;
+    let seconds = median(&seconds);
     let [put_latencies, sync_latencies, baseline_latencies] =
         [put_latencies, sync_latencies, baseline_latencies].map(|times| {
             times
@@ -112,7 +112,8 @@ fn with_concurrent_puts(
 ) -> Result<(Duration, Duration, Duration), Failure> {
     let is_done = AtomicBool::new(false);
     let puts = async || {
-        let (client, mut slowest) = (Client::connect(url).await?, Duration::ZERO);
+        let client = Client::connect(url).await?;
+        let mut slowest = Duration::ZERO;
         while !is_done.load(Relaxed) {
             let begin = Instant::now();
             // A put that times out counts as slow and does not abort the measurement.
@@ -125,7 +126,8 @@ fn with_concurrent_puts(
     };
     thread::scope(|scope| {
         let syncing = scope.spawn(|| slowest_sync(&is_done));
-        let (putting, begin) = (scope.spawn(|| runtime()?.block_on(puts())), Instant::now());
+        let putting = scope.spawn(|| runtime()?.block_on(puts()));
+        let begin = Instant::now();
         let work_time = work().map(|()| begin.elapsed());
         is_done.store(true, Relaxed);
         let slowest_put = putting
@@ -143,7 +145,8 @@ fn with_concurrent_puts(
 
 /// Measures stalls of the machine: syncs a page on the members' disk every `SYNC_INTERVAL` until `is_done`, and returns the highest latency.
 fn slowest_sync(is_done: &AtomicBool) -> Result<Duration, Failure> {
-    let (file, mut slowest) = (tempfile::tempfile()?, Duration::ZERO);
+    let file = tempfile::tempfile()?;
+    let mut slowest = Duration::ZERO;
     file.write_all_at(VALUE, 0).and_then(|()| file.sync_all())?;
     while !is_done.load(Relaxed) {
         let begin = Instant::now();

@@ -60,10 +60,8 @@ fn machine() -> Result<String, Failure> {
     let model = processors
         .lines()
         .find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    let (cores, kernel) = (
-        thread::available_parallelism()?,
-        fs::read_to_string("/proc/sys/kernel/osrelease")?,
-    );
+    let cores = thread::available_parallelism()?;
+    let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")?;
     Ok(format!(
         "{cores} cores ({}), Linux {}",
         model.unwrap_or_default().1,
@@ -105,8 +103,10 @@ fn run(options: &Options) -> Result<(), Failure> {
         }
         Err(error) => return Err(error.into()),
     }
-    let (programs, begin) = (Program::all(options)?, Instant::now());
-    let (mut table, mut failures) = (Table::new(&programs, options), Vec::new());
+    let programs = Program::all(options)?;
+    let begin = Instant::now();
+    let mut table = Table::new(&programs, options);
+    let mut failures = Vec::new();
     for case in options.cases() {
         failures.extend(
             measure(case, &mut table)

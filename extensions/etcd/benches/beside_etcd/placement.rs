@@ -25,7 +25,8 @@ pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
     if table.options.engine == "paxos" {
         return Ok(());
     }
-    let (programs, time) = (table.programs, table.options.seconds);
+    let programs = table.programs;
+    let time = table.options.seconds;
     let write = |cluster: &Cluster| paced(cluster, &CLOSE_HOSTS, Request::Write(VALUE), time);
     let case = format!(
         "leader {} ms away, {PACED_RATE} writes/s at 2 members that are {} ms apart",
@@ -111,7 +112,8 @@ fn start_placed(program: &Program) -> Result<Option<(Cluster, Duration)>, Failur
     let Some(program) = program.with_flag("leader-placement", "latency")? else {
         return Ok(None);
     };
-    let (cluster, begin) = (start_with_far_leader(&program)?, Instant::now());
+    let cluster = start_with_far_leader(&program)?;
+    let begin = Instant::now();
     while cluster.leader()? == FAR_HOST {
         if begin.elapsed() > MOVE_TIMEOUT {
             return Err(format!(

@@ -63,7 +63,8 @@ pub fn measure(
     role: Role,
     workload: Workload,
 ) -> Result<(), Failure> {
-    let (clusters, time) = (start_filled(table, 3, round_trip)?, table.options.seconds);
+    let clusters = start_filled(table, 3, round_trip)?;
+    let time = table.options.seconds;
     let (load, figures) = match workload {
         Workload::ManyWriters => (format!("{CLIENTS} writers"), "writes/s; p99, ms"),
         Workload::OneWriter => (
@@ -82,7 +83,8 @@ pub fn measure(
         milliseconds(round_trip)
     );
     table.row(&title, &clusters[0].network, |index| {
-        let (cluster, leader) = (&clusters[index], clusters[index].leader()?);
+        let cluster = &clusters[index];
+        let leader = clusters[index].leader()?;
         let host = match role {
             Role::Leader => leader,
             Role::Follower => cluster.follower_of(leader),
@@ -112,7 +114,8 @@ pub fn measure_cluster_sizes(table: &mut Table<'_>) -> Result<(), Failure> {
             milliseconds(REGION)
         );
         table.row(&title, &clusters[0].network, |index| {
-            let (cluster, leader) = (&clusters[index], clusters[index].leader()?);
+            let cluster = &clusters[index];
+            let leader = clusters[index].leader()?;
             let one = closed_writes(cluster, leader, 1, time / 2)?;
             let many = closed_writes(cluster, leader, CLIENTS, time)?;
             cluster
@@ -150,7 +153,8 @@ pub fn open_loop(
         let mut index = 0;
         let send = || {
             index += 1;
-            let (host, client) = (index % hosts.len(), index / hosts.len() % CLIENTS);
+            let host = index % hosts.len();
+            let client = index / hosts.len() % CLIENTS;
             request.send(clients[host * CLIENTS + client].clone(), index)
         };
         Ok(load.run(rate, send).await?)
@@ -203,16 +207,12 @@ fn closed_writes(
         let write = move |writer: usize| {
             Request::Write(VALUE).send(clients[writer].clone(), sent.fetch_add(1, Relaxed))
         };
-        let (begin, cpu_before, bytes_before) = (
-            Instant::now(),
-            cluster.cpu_time()?,
-            cluster.sent_bytes(host),
-        );
+        let begin = Instant::now();
+        let cpu_before = cluster.cpu_time()?;
+        let bytes_before = cluster.sent_bytes(host);
         let outcome = closed_loop(writers, time, 1, write).await?;
-        let (cpu_time, writes) = (
-            cluster.cpu_time()?.saturating_sub(cpu_before),
-            counter.load(Relaxed) as f64,
-        );
+        let cpu_time = cluster.cpu_time()?.saturating_sub(cpu_before);
+        let writes = counter.load(Relaxed) as f64;
         Ok(Writes {
             per_second: outcome.per_second,
             p50_ms: outcome.latency.ms_at(0.5),

@@ -66,7 +66,8 @@ impl<'a> Table<'a> {
 
     fn print_heading_once(&mut self) {
         if !std::mem::replace(&mut self.has_heading, true) {
-            let (rounds, seconds) = (self.options.rounds, self.options.seconds.as_secs_f64());
+            let rounds = self.options.rounds;
+            let seconds = self.options.seconds.as_secs_f64();
             println!(
                 "\nMedians, with the range of the first figure in parentheses (`--rounds {rounds} --seconds {seconds}`)."
             );

@@ -26,10 +26,8 @@ pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
     } else {
         (1000, 1000)
     };
-    let (clusters, events) = (
-        Cluster::start_each(table.programs, 3, RACK)?,
-        (watchers * puts) as f64,
-    );
+    let clusters = Cluster::start_each(table.programs, 3, RACK)?;
+    let events = (watchers * puts) as f64;
     for per_stream in [WATCHERS_PER_CONNECTION, 1] {
         let title = format!(
             "{} ms, {watchers} watchers, {per_stream} on each stream: events/s; CPU µs per event",
@@ -37,7 +35,8 @@ pub fn measure(table: &mut Table<'_>) -> Result<(), Failure> {
         );
         table.row(&title, &clusters[0].network, |index| {
             let cluster = &clusters[index];
-            let (leader, before) = (cluster.leader()?, cluster.cpu_time()?);
+            let leader = cluster.leader()?;
+            let before = cluster.cpu_time()?;
             let round = run_round(cluster.client_url(leader), watchers, per_stream, puts);
             let time = cluster
                 .network
@@ -78,7 +77,8 @@ async fn run_round(
     }
     // The writers run on their own thread, so that they do not wait for the watchers.
     let write = async move {
-        let (writers, begin) = (Client::many(&url, WRITERS).await?, Instant::now());
+        let writers = Client::many(&url, WRITERS).await?;
+        let begin = Instant::now();
         put_all(writers, puts, |index| format!("watched/{index}"), VALUE)
             .await
             .map(|()| begin)

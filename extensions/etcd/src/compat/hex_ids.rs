@@ -12,7 +12,9 @@ const DIGITS_MIN: usize = 17;
 )]
 pub fn ids_in_hex(text: String) -> String {
     let is_word = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '-' | '/');
-    let (mut rewritten, mut copied, mut start) = (String::new(), 0, 0);
+    let mut rewritten = String::new();
+    let mut copied = 0;
+    let mut start = 0;
     for piece in text.split_inclusive(|letter| !is_word(letter)) {
         let word = piece.trim_end_matches(|letter| !is_word(letter));
         // The debug format of an ID starts with "n".

@@ -24,10 +24,8 @@ pub(super) fn with_limits(
             Err(remedy) => Err(format!("--{flag}={value}: {remedy}")),
         }
     };
-    let (bytes, operations) = (
-        positive("max-request-bytes", size::bytes)?,
-        positive("max-txn-ops", size::count)?,
-    );
+    let bytes = positive("max-request-bytes", size::bytes)?;
+    let operations = positive("max-txn-ops", size::count)?;
     if bytes > REQUEST_BYTES_MAX {
         warnings.push(format!("--max-request-bytes={bytes} is too high; requests of up to {REQUEST_BYTES_MAX} bytes are accepted"));
     }

@@ -144,7 +144,9 @@ impl Flags {
         environment: impl IntoIterator<Item = (String, String)>,
         extends_file: bool,
     ) -> Result<Self, Explanation> {
-        let (mut flags, mut unknown, arguments) = (Self::default(), Vec::new(), given.len());
+        let mut flags = Self::default();
+        let mut unknown = Vec::new();
+        let arguments = given.len();
         for (variable, value) in environment {
             let Some(name) = variable.strip_prefix("ETCD_") else {
                 continue;

@@ -55,7 +55,8 @@ fn add(
     protocols: Protocols,
 ) -> Result<(), Explanation> {
     for url in list(flag, flags.value(flag))? {
-        let (address, accepts_tls) = (address(&url), is_encrypted(&url));
+        let address = address(&url);
+        let accepts_tls = is_encrypted(&url);
         // The system chooses another port for each listener on port 0.
         match ports
             .iter_mut()

@@ -52,7 +52,8 @@ impl RestoreFlags {
     pub fn extract(
         arguments: impl IntoIterator<Item = String>,
     ) -> Result<(Self, Vec<String>), Explanation> {
-        let (arguments, mut flags) = (arguments.into_iter().collect::<Vec<_>>(), Self::default());
+        let arguments = arguments.into_iter().collect::<Vec<_>>();
+        let mut flags = Self::default();
         let mut words = match &arguments[..] {
             [first, rest @ ..] if first == "restore" => rest.iter(),
             [first, second, rest @ ..] if first == "snapshot" && second == "restore" => rest.iter(),
@@ -62,7 +63,9 @@ impl RestoreFlags {
             }
             _ => return Ok((flags, arguments)),
         };
-        let (mut files, mut others, mut marks_compacted) = (Vec::new(), Vec::new(), false);
+        let mut files = Vec::new();
+        let mut others = Vec::new();
+        let mut marks_compacted = false;
         while let Some(word) = words.next() {
             let Some(flag) = word.strip_prefix("--").or_else(|| word.strip_prefix('-')) else {
                 files.push(word.clone());

@@ -95,7 +95,8 @@ impl Settings {
             };
             list(flag, flags.value(flag))
         };
-        let (ports, peer_ports) = (ports::for_clients(flags)?, ports::for_peers(flags)?);
+        let ports = ports::for_clients(flags)?;
+        let peer_ports = ports::for_peers(flags)?;
         let peer_urls = advertised("initial-advertise-peer-urls", "listen-peer-urls")?;
         let client_urls = advertised("advertise-client-urls", "listen-client-urls")?;
         let data = flags
@@ -156,10 +157,8 @@ impl Settings {
             .join(",");
         let data = flags.given("data-dir").unwrap_or("local.etcd");
         let member = |(name, port): (&str, u16)| {
-            let (client, peer) = (
-                format!("http://127.0.0.1:{port}"),
-                format!("http://127.0.0.1:{}", port + 1),
-            );
+            let client = format!("http://127.0.0.1:{port}");
+            let peer = format!("http://127.0.0.1:{}", port + 1);
             let flags = flags.clone().with_value("name", name.to_owned());
             let flags = flags
                 .with_value("initial-cluster", cluster.clone())
@@ -207,7 +206,8 @@ fn origin(flags: &Flags, name: &str, peer_urls: &[String]) -> Result<Origin, Exp
                     .with_remedy("write NAME=http://HOST:PORT"),
             );
         };
-        let (listed, urls) = (listed.trim(), list("initial-cluster", url)?);
+        let listed = listed.trim();
+        let urls = list("initial-cluster", url)?;
         match members.iter_mut().find(|(known, _)| known == listed) {
             Some((_, known)) => known.extend(urls),
             None => members.push((listed.to_owned(), urls)),
@@ -250,7 +250,8 @@ fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
         let value = flags.value(flag);
         duration::milliseconds(value).map_err(|remedy| format!("--{flag}={value}: {remedy}"))
     };
-    let (heartbeat, election) = (millis("heartbeat-interval")?, millis("election-timeout")?);
+    let heartbeat = millis("heartbeat-interval")?;
+    let election = millis("election-timeout")?;
     let config = NodeConfig::default()
         .heartbeat(heartbeat)
         .election_timeout_min(election)
@@ -270,10 +271,8 @@ fn node_config(flags: &Flags) -> Result<NodeConfig, String> {
 /// Adds the options of leader placement to `config`.
 fn with_placement(mut config: NodeConfig, flags: &Flags) -> Result<NodeConfig, String> {
     let given = |flag: &str| Some(flags.value(flag).to_owned()).filter(|value| !value.is_empty());
-    let (priority, placement) = (
-        flags.value("leader-priority"),
-        flags.value("leader-placement"),
-    );
+    let priority = flags.value("leader-priority");
+    let placement = flags.value("leader-placement");
     config.leader_priority = priority
         .parse()
         .map_err(|_| format!("--leader-priority={priority}: write a number from 0 to 255"))?;
@@ -289,7 +288,8 @@ fn with_placement(mut config: NodeConfig, flags: &Flags) -> Result<NodeConfig, S
 }
 
 fn server(flags: &Flags, node_config: &NodeConfig) -> Result<ServerConfig, String> {
-    let ((flag, lifetime), cost) = (token_lifetime(flags), flags.value("bcrypt-cost"));
+    let (flag, lifetime) = token_lifetime(flags);
+    let cost = flags.value("bcrypt-cost");
     let token_lifetime = duration::seconds(lifetime)
         .ok()
         .filter(|lifetime| lifetime.as_secs() > 0);
@@ -330,10 +330,8 @@ fn token_lifetime(flags: &Flags) -> (&'static str, &str) {
 }
 
 fn retention(flags: &Flags, warnings: &mut Vec<String>) -> Result<Option<Retention>, String> {
-    let (mode, amount) = (
-        flags.value("auto-compaction-mode"),
-        flags.value("auto-compaction-retention"),
-    );
+    let mode = flags.value("auto-compaction-mode");
+    let amount = flags.value("auto-compaction-retention");
     let invalid = |remedy: &str| format!("--auto-compaction-retention={amount}: {remedy}");
     let retention = match mode {
         "periodic" => Retention::Time(duration::hours(amount).map_err(|remedy| invalid(&remedy))?),

@@ -118,7 +118,8 @@ impl Side<'_> {
         let [certificate, key, authority] = ["cert-file", "key-file", "trusted-ca-file"]
             .map(|flag| self.file(&format!("{prefix}{flag}")));
         let is_on = |flag| self.flags.is_on(&format!("{prefix}{flag}"));
-        let (is_automatic, needs_certificate) = (is_on("auto-tls"), is_on("client-cert-auth"));
+        let is_automatic = is_on("auto-tls");
+        let needs_certificate = is_on("client-cert-auth");
         if !self.ports.iter().any(|port| port.accepts_tls) {
             if certificate.is_some() || key.is_some() || is_automatic || needs_certificate {
                 self.warnings.push(format!(

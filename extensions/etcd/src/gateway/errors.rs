@@ -32,7 +32,8 @@ pub(super) fn stream(status: &Status) -> Response<Body> {
 
 /// Returns the line that ends a failed stream.
 pub(super) fn last_line(status: &Status) -> String {
-    let (code, http_status) = (i32::from(status.code()), http_status(status.code()));
+    let code = i32::from(status.code());
+    let http_status = http_status(status.code());
     let error = json!({"error": {
         "code": code,
         "grpc_code": code,

@@ -43,7 +43,8 @@ impl<'de> Visitor<'de> for MessageVisitor<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Vec<u8>, A::Error> {
-        let (mut out, mut given) = (Vec::new(), Vec::<FieldDescriptor>::new());
+        let mut out = Vec::new();
+        let mut given = Vec::<FieldDescriptor>::new();
         while let Some(key) = map.next_key::<String>()? {
             let Some(field) = self.0.fields().find(|field| schema::is_named(field, &key)) else {
                 map.next_value::<IgnoredAny>()?;

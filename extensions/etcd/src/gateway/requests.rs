@@ -17,7 +17,8 @@ pub(super) async fn unary(
     message: MessageDescriptor,
     bytes_max: usize,
 ) -> Result<Body, Status> {
-    let (mut chunks, mut json) = (body.into_data_stream(), Vec::new());
+    let mut chunks = body.into_data_stream();
+    let mut json = Vec::new();
     while let Some(chunk) = chunks.try_next().await? {
         if json.len() + chunk.len() > bytes_max {
             return Err(too_large(bytes_max));
@@ -63,7 +64,8 @@ pub(super) fn stream(body: Body, message: MessageDescriptor, bytes_max: usize) -
 
 /// Converts a JSON object to a message with gRPC's prefix.
 fn framed(message: &MessageDescriptor, json: &[u8]) -> Result<Bytes, Status> {
-    let (encoded, mut frame) = (from_json::encode(message, json)?, Vec::new());
+    let encoded = from_json::encode(message, json)?;
+    let mut frame = Vec::new();
     framing::begin_message(&(), encoded.len() as u64, &mut frame)?;
     frame.extend_from_slice(&encoded);
     Ok(frame.into())

@@ -227,7 +227,8 @@ proptest! {
     #[test]
     fn objects_are_found_whatever_the_chunks(texts in vec(r#"[{}"\\ a]{0,6}"#, 0..5), chunk_bytes in 1..20_usize) {
         let expected: Vec<String> = texts.iter().map(|text| json!({text: {"a": [text]}}).to_string()).collect();
-        let (mut objects, mut found) = (ObjectSplitter::new(100), Vec::new());
+        let mut objects = ObjectSplitter::new(100);
+        let mut found = Vec::new();
         for chunk in expected.join("\n").as_bytes().chunks(chunk_bytes) {
             objects.push(chunk);
             while let Some(object) = objects.next_object().unwrap() {

@@ -65,7 +65,8 @@ impl DataDirectory {
 
     /// Opens the directory for a start, and completes or discards an interrupted recovery.
     pub(super) fn open_for_member(path: &Path, log: &Path) -> Result<Self, Explanation> {
-        let (directory, shown) = (Self::open(path, log)?, path.display());
+        let directory = Self::open(path, log)?;
+        let shown = path.display();
         if path.join("member").exists() {
             return Err(Explanation::new(format!(
                 "{shown} holds the data of etcd itself, which has another format"

@@ -49,10 +49,8 @@ pub(super) async fn learn_origin(
                 if let Some(origin) = origin_in(&roster, settings) {
                     break origin;
                 }
-                let (name, urls) = (
-                    &settings.announcement.name,
-                    settings.announcement.peer_urls.join(","),
-                );
+                let name = &settings.announcement.name;
+                let urls = settings.announcement.peer_urls.join(",");
                 format!(
                     "the cluster has no member at {urls}; run `etcdctl member add {name} --peer-urls={urls}`, or correct \
                      --initial-advertise-peer-urls"

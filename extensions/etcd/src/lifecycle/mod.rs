@@ -102,7 +102,8 @@ impl Lifecycle {
     /// # Errors
     /// A message with the cause and the remedy.
     pub fn start_node(&self, state: State, transport: Tcp) -> Result<Node<State>, Explanation> {
-        let (recovery, is_copy) = (self.settings.recovery, self.directory.is_copy());
+        let recovery = self.settings.recovery;
+        let is_copy = self.directory.is_copy();
         if recovery.accepts_moved_data && !is_copy {
             tracing::warn!(
                 "the data directory was not moved: remove --accept-moved-data, or a later start accepts an outdated copy"

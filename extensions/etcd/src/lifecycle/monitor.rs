@@ -37,7 +37,8 @@ pub(super) struct Monitor {
 impl Monitor {
     /// Returns `Ok` once the member was removed, or an error if it has started with a wrong identity.
     pub(super) async fn run(mut self) -> Result<(), Explanation> {
-        let (mut leaderless_checks, mut has_warned) = (0, false);
+        let mut leaderless_checks = 0;
+        let mut has_warned = false;
         let mut connected_peers = BTreeSet::new();
         loop {
             let status = self.node.status();

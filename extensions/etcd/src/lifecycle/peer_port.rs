@@ -18,10 +18,11 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Spawns a task that sorts the connections of `port` by their first byte. Returns those of the transport, and the roster queries.
 pub(super) fn split(port: Incoming) -> (Incoming, Incoming) {
-    let ((to_transport, consensus), (to_responder, queries)) =
-        (Incoming::channel(), Incoming::channel());
+    let (to_transport, consensus) = Incoming::channel();
+    let (to_responder, queries) = Incoming::channel();
     tokio::spawn(for_each_connection(port, move |mut stream| {
-        let (to_transport, to_responder) = (to_transport.clone(), to_responder.clone());
+        let to_transport = to_transport.clone();
+        let to_responder = to_responder.clone();
         async move {
             let Ok(Ok(Some(first))) = timeout(FIRST_BYTE_TIMEOUT, stream.peek()).await else {
                 return;
@@ -46,8 +47,10 @@ pub(super) async fn respond(
     server: Server,
 ) {
     for_each_connection(queries, move |stream| {
-        let (port, protocol, node, server) =
-            (port.clone(), protocol.clone(), node.clone(), server.clone());
+        let port = port.clone();
+        let protocol = protocol.clone();
+        let node = node.clone();
+        let server = server.clone();
         async move {
             // The caller logs the cause too, with the remedy.
             if let Err(error) = protocol

@@ -160,10 +160,8 @@ impl RosterProtocol {
 
     /// Runs the caller's side after the preambles and the TLS handshake.
     async fn request(&self, mut socket: ByteStream) -> io::Result<Response> {
-        let (mut nonce, key) = (
-            [0; NONCE_BYTES],
-            self.secret.as_ref().map(|secret| secret.proving_key(false)),
-        );
+        let mut nonce = [0; NONCE_BYTES];
+        let key = self.secret.as_ref().map(|secret| secret.proving_key(false));
         getrandom::fill(&mut nonce).map_err(|error| io::Error::other(error.to_string()))?;
         socket
             .write_all(&[nonce, proof(key.as_ref(), Side::Caller, &nonce, PREAMBLE)].concat())
@@ -175,7 +173,8 @@ impl RosterProtocol {
                 "its response would take {length} bytes"
             )));
         }
-        let (mut json, mut their_proof) = (vec![0; length as usize], [0; PROOF_BYTES]);
+        let mut json = vec![0; length as usize];
+        let mut their_proof = [0; PROOF_BYTES];
         socket.read_exact(&mut json).await?;
         socket.read_exact(&mut their_proof).await?;
         if key.is_some_and(|key| !key.is_proof(&their_proof, Side::Called, &nonce, &json)) {
@@ -213,7 +212,8 @@ impl RosterProtocol {
         mut socket: ByteStream,
         roster: impl Future<Output = Response>,
     ) -> io::Result<()> {
-        let (mut nonce, mut their_proof) = ([0; NONCE_BYTES], [0; PROOF_BYTES]);
+        let mut nonce = [0; NONCE_BYTES];
+        let mut their_proof = [0; PROOF_BYTES];
         socket.read_exact(&mut nonce).await?;
         socket.read_exact(&mut their_proof).await?;
         let key = self
@@ -263,13 +263,11 @@ fn proof(key: Option<&Key>, side: Side, nonce: &[u8], message: &[u8]) -> [u8; PR
 
 /// Connects to the first address of the host that accepts.
 async fn dial(address: &str) -> io::Result<ByteStream> {
-    let (dialer, mut outcome) = (
-        PeerDialer {
-            tls: None,
-            allows_plaintext: true,
-        },
-        Err(io::ErrorKind::AddrNotAvailable.into()),
-    );
+    let dialer = PeerDialer {
+        tls: None,
+        allows_plaintext: true,
+    };
+    let mut outcome = Err(io::ErrorKind::AddrNotAvailable.into());
     for resolved in dialer.resolve(address).await? {
         outcome = timeout(DIAL_TIMEOUT, dialer.dial(&resolved))
             .await
@@ -368,7 +366,8 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_pass_neither_side(length in 0..200_u32, rest in prop::collection::vec(any::<u8>(), 0..300)) {
-            let (protocol, runtime) = (with_secret(Some("a")), tokio::runtime::Builder::new_current_thread().enable_time().build());
+            let protocol = with_secret(Some("a"));
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
             runtime.unwrap().block_on(async {
                 let [(mut member, to_member), (mut caller, to_caller)] = [duplex(1024), duplex(1024)];
                 for (stream, bytes) in [(&mut member, [&length.to_le_bytes()[..], &rest].concat()), (&mut caller, rest.clone())] {

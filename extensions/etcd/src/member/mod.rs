@@ -87,7 +87,8 @@ pub(crate) struct RandomIds {
 impl Member {
     /// Creates a handle with the caller [`Caller::Server`], and spawns its background tasks.
     pub(crate) fn new(node: Node<State>, feeds: Feeds, config: &ServerConfig) -> Self {
-        let (named_cluster_id, status) = (stable_hash(&[node.cluster().as_str()]), node.watch());
+        let named_cluster_id = stable_hash(&[node.cluster().as_str()]);
+        let status = node.watch();
         let availability =
             availability::track(status.clone(), config.election_timeout.saturating_mul(3));
         let (watch_scheduler, wake_in_batches) = WatchScheduler::new();
@@ -255,7 +256,8 @@ impl Member {
     )]
     pub(crate) fn header(&self, revision: Revision) -> Option<ResponseHeader> {
         let raft_term = self.shared.status.borrow().generation.round;
-        let (cluster_id, member_id) = (self.cluster_id(), self.shared.node.id().0);
+        let cluster_id = self.cluster_id();
+        let member_id = self.shared.node.id().0;
         Some(ResponseHeader {
             cluster_id,
             member_id,
@@ -414,7 +416,8 @@ mod tests {
                 &urls.iter().map(ToString::to_string).collect::<Vec<_>>(),
             )
         };
-        let (one, two) = ("http://10.0.0.1:2380", "http://10.0.0.2:2380");
+        let one = "http://10.0.0.1:2380";
+        let two = "http://10.0.0.2:2380";
         assert_eq!(
             id("a", &[one, two]),
             id("a", &[two, "http://10.0.0.1:2380/"])

@@ -127,7 +127,8 @@ impl Member {
 /// Returns the condition of a state that refuses writes or is nearly full. It is a warning, because the member can still take over from
 /// another member, and a rolling restart with a larger quota must be possible.
 pub(crate) fn condition(feeds: &Feeds, own_quota_bytes: u64) -> Option<Condition> {
-    let (size_bytes, limits) = (feeds.size_bytes(), feeds.limits());
+    let size_bytes = feeds.size_bytes();
+    let limits = feeds.limits();
     let (quota_bytes, owner) = match limits.quotas.lowest() {
         Some((bytes, member)) => (bytes, format!("member {:x}", member.0)),
         None => (own_quota_bytes, "this member".to_owned()),

@@ -119,8 +119,10 @@ impl<T> MeteredTransport<T> {
 )]
 impl<T: Transport> Transport for MeteredTransport<T> {
     fn send(&mut self, to: NodeId, lane: Lane, frame: Frame) -> Result<(), SendError> {
-        let (bytes, query) = (frame.len() as u64, health_check_id(&frame, HEALTH_QUERY));
-        let (sent, mut peers) = (self.transport.send(to, lane, frame), lock(&self.peers));
+        let bytes = frame.len() as u64;
+        let query = health_check_id(&frame, HEALTH_QUERY);
+        let sent = self.transport.send(to, lane, frame);
+        let mut peers = lock(&self.peers);
         let peer = peers.peer(to);
         if sent.is_err() {
             peer.send_failures += 1;

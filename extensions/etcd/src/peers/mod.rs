@@ -55,7 +55,8 @@ impl PeerPorts {
             .map(load_tls)
             .transpose()
             .map_err(|error| error.to_string())?;
-        let (mut connections, mut exposed) = (Vec::new(), Vec::new());
+        let mut connections = Vec::new();
+        let mut exposed = Vec::new();
         for port in &settings.peer_ports {
             let listener = listen(&port.address, settings.reuses_ports).await?;
             exposed.extend(Some(port).filter(|_| !listener.is_local));
@@ -203,7 +204,8 @@ impl PeerCredentials {
     /// Spawns a task that reloads the credentials periodically, and reports the certificates and failed reloads to the health checks of `node`.
     pub fn keep_current(self, node: &Node<State>) {
         let failures = Arc::new(ReloadFailures::default());
-        let (tls, reported) = (self.outer_tls.clone(), failures.clone());
+        let tls = self.outer_tls.clone();
+        let reported = failures.clone();
         let check = node.add_health_check(move |findings| {
             tls.iter().for_each(|tls| tls.check_health(findings));
             reported.check_health(findings);
@@ -217,8 +219,8 @@ impl PeerCredentials {
     async fn reload_periodically(&self, failures: &ReloadFailures) {
         loop {
             sleep(RELOAD_INTERVAL).await;
-            let (certificates, secrets) =
-                ("the certificates for members", "the secrets for members");
+            let certificates = "the certificates for members";
+            let secrets = "the secrets for members";
             self.built_in_tls
                 .iter()
                 .for_each(|tls| failures.record(certificates, tls.reload()));

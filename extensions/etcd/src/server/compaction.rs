@@ -73,7 +73,8 @@ mod tests {
 
     #[test]
     fn revisions_within_retention_time_are_kept() {
-        let (mut samples, begin) = (RevisionSamples::default(), Instant::now());
+        let mut samples = RevisionSamples::default();
+        let begin = Instant::now();
         let mut before = |seconds, revision| {
             let now = begin + Duration::from_secs(seconds);
             samples

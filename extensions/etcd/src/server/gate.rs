@@ -47,7 +47,8 @@ impl Gate {
 
     /// Waits until the gate opens, or until the member has been without a leader for long. Returns true if the gate is open.
     pub(super) async fn pass(&self, member: &Member) -> bool {
-        let (mut phase, mut availability) = (self.0.subscribe(), member.availability());
+        let mut phase = self.0.subscribe();
+        let mut availability = member.availability();
         let gives_up = async {
             sleep(WAIT_MIN).await;
             let _ = availability

@@ -12,10 +12,8 @@ pub(crate) async fn handle(member: &Member, method: Method, uri: Uri) -> Respons
     if !matches!(method, Method::GET | Method::HEAD) {
         return text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     }
-    let (path, query) = (
-        uri.path().trim_end_matches('/'),
-        Query(uri.query().unwrap_or_default()),
-    );
+    let path = uri.path().trim_end_matches('/');
+    let query = Query(uri.query().unwrap_or_default());
     if let Some(checks) = Check::select(path, query) {
         return match probes::run(member, checks, query).await {
             Ok(lines) => text(StatusCode::OK, &lines),

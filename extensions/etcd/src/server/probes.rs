@@ -146,7 +146,8 @@ pub(super) async fn run(
     checks: Vec<Check>,
     query: Query<'_>,
 ) -> Result<String, String> {
-    let (mut lines, mut has_failed) = (String::new(), false);
+    let mut lines = String::new();
+    let mut has_failed = false;
     for check in checks {
         let result = check.run(member).await;
         has_failed |= result.is_err();

@@ -15,7 +15,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Publishes this member's quota, and reports a full state to the health model, until the node stops.
 pub(crate) async fn publish_quota(member: Member) {
-    let (feeds, quota_bytes) = (member.feeds().clone(), member.own_quota_bytes());
+    let feeds = member.feeds().clone();
+    let quota_bytes = member.own_quota_bytes();
     log_quota(quota_bytes);
     let _check = member.node().add_health_check(move |findings| {
         findings.conditions.extend(condition(&feeds, quota_bytes))
@@ -31,7 +32,8 @@ pub(crate) async fn publish_quota(member: Member) {
 
 /// Returns the command that publishes this member's quota, or that removes the quota of a former member.
 fn correction(member: &Member) -> Option<Command> {
-    let (status, limits) = (member.status().borrow().clone(), member.feeds().limits());
+    let status = member.status().borrow().clone();
+    let limits = member.feeds().limits();
     if !limits.is_enforced || !status.membership.contains(status.node) {
         return None;
     }
@@ -57,7 +59,8 @@ fn log_quota(quota_bytes: u64) {
     }
     let quota = byte_size(quota_bytes);
     if let Some(limit) = memory_limit_bytes().filter(|limit| quota_bytes > quota_within(*limit)) {
-        let (safe, limit) = (byte_size(quota_within(limit)), byte_size(limit));
+        let safe = byte_size(quota_within(limit));
+        let limit = byte_size(limit);
         tracing::warn!(
             "the quota is {quota}, but the data is in memory, and the limit of {limit} is safe only for {safe}; lower \
              --quota-backend-bytes or leave it out, or raise the memory limit"

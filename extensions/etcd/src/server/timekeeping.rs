@@ -9,7 +9,9 @@ use crate::state::{self, State};
 
 /// Proposes the elapsed time for leases until the node stops. The leader does this, and another member takes over if the leader does not.
 pub(crate) async fn advance_lease_time(member: Member) {
-    let (node, mut ticker, start) = (member.node(), Ticker::default(), Instant::now());
+    let node = member.node();
+    let mut ticker = Ticker::default();
+    let start = Instant::now();
     while member.status().borrow().stopped.is_none() {
         let clock = member
             .read(LOCAL, |state| state.store.lease_clock())

@@ -117,10 +117,8 @@ impl Tls {
             return Some((stream, None));
         }
         self.reload();
-        let (from, config) = (
-            stream.remote_addr(),
-            Arc::clone(&lock(&self.shared.loaded).config),
-        );
+        let from = stream.remote_addr();
+        let config = Arc::clone(&lock(&self.shared.loaded).config);
         let accepted = TlsAcceptor::from(config).accept(stream).await;
         let stream = accepted
             .inspect_err(|error| verifier::record(&self.shared.refusals, from, error))
@@ -238,7 +236,8 @@ mod tests {
 
     #[test]
     fn failed_reload_is_health_problem_until_files_are_corrected() {
-        let (directory, authority) = (tempfile::tempdir().unwrap(), Authority::named("clients"));
+        let directory = tempfile::tempdir().unwrap();
+        let authority = Authority::named("clients");
         let paths = ["certificate", "key", "authority"].map(|name| directory.path().join(name));
         let [certificate, key] = authority.issue(&["localhost"]);
         paths

@@ -197,7 +197,8 @@ impl Member {
 
     /// Removes this member, and returns the remaining members. A removed member can neither read nor propose, so it does both first.
     async fn remove_self(&self) -> Result<Vec<wire::Member>, Status> {
-        let (id, mut members) = (self.node().id(), self.members().await?);
+        let id = self.node().id();
+        let mut members = self.members().await?;
         let announcement = self
             .read(LOCAL, move |state| state.members.get(&id).cloned())
             .await?;
@@ -278,7 +279,8 @@ impl Member {
     /// Replaces the recorded address of the only member, which may have been recovered on another machine. New members would dial the old
     /// address.
     async fn update_address_if_alone(&self, peer_urls: &[String]) -> Result<(), Status> {
-        let (id, membership) = (self.node().id(), self.status().borrow().membership.clone());
+        let id = self.node().id();
+        let membership = self.status().borrow().membership.clone();
         let Some(address) = peer_urls.first().and_then(|url| peer_address(url)) else {
             return Ok(());
         };

@@ -33,7 +33,8 @@ impl Maintenance for Member {
         request: Request<AlarmRequest>,
     ) -> Result<Response<AlarmResponse>, Status> {
         let request = request.into_inner();
-        let (action, kind) = (request.action(), request.alarm());
+        let action = request.action();
+        let kind = request.alarm();
         if action == AlarmAction::Get {
             self.require_authenticated()?;
         } else {

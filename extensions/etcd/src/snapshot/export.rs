@@ -26,7 +26,8 @@ pub(super) struct Database {
 
 impl Database {
     pub(super) fn new(store: &Store, accounts: &Accounts, cluster: &str) -> Self {
-        let (contents, account_list) = (store.contents(), accounts.account_list());
+        let contents = store.contents();
+        let account_list = accounts.account_list();
         let compacted = RevisionKey {
             revision: contents.compacted(),
             ..RevisionKey::default()
@@ -114,7 +115,8 @@ fn keys(mut changes: Export, newest: Revision) -> impl Iterator<Item = Entry> + 
 }
 
 fn record(event: &Event) -> KeyValue {
-    let (pair, key) = (&event.now, event.now.key.clone());
+    let pair = &event.now;
+    let key = event.now.key.clone();
     if event.is_delete {
         return KeyValue {
             key,

@@ -104,11 +104,9 @@ fn convert(
 
 /// Returns the SHA-256 of the first `bytes` of the file, and whether it equals the hash that follows, if there is a hash.
 fn hash(file: &mut (impl Read + Seek), bytes: u64, has_hash: bool) -> io::Result<([u8; 32], bool)> {
-    let (mut hash, mut buffer, mut left) = (
-        Sha256::new(),
-        vec![0; bytes.min(READ_BYTES) as usize],
-        bytes,
-    );
+    let mut hash = Sha256::new();
+    let mut buffer = vec![0; bytes.min(READ_BYTES) as usize];
+    let mut left = bytes;
     file.rewind()?;
     while left > 0 {
         let chunk = &mut buffer[..left.min(READ_BYTES) as usize];

@@ -30,7 +30,9 @@ impl Imported {
         if !reader.has(schema::KEYS) || !reader.has(schema::META) {
             return Err(not_a_snapshot());
         }
-        let (mut state, mut warnings, mut cluster) = (State::default(), Vec::new(), None);
+        let mut state = State::default();
+        let mut warnings = Vec::new();
+        let mut cluster = None;
         state.store = store(&mut reader, &mut warnings)?;
         state.accounts = accounts(&mut reader, hash)?.into();
         reader.read(schema::CLUSTER, |key, value| {
@@ -74,7 +76,9 @@ fn compacted(reader: &mut Reader<impl Read + Seek>) -> io::Result<Revision> {
 
 fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> io::Result<Store> {
     let compacted = compacted(reader)?;
-    let (mut import, mut newest, mut leases) = (Import::new(compacted), Revision::ZERO, 0);
+    let mut import = Import::new(compacted);
+    let mut newest = Revision::ZERO;
+    let mut leases = 0;
     reader.read(schema::LEASES, |_, record| {
         let Lease { id, ttl_seconds } = decode("a lease", record)?;
         import.lease(LeaseId(id), ttl_seconds.try_into().unwrap_or(0));
@@ -98,10 +102,8 @@ fn store(reader: &mut Reader<impl Read + Seek>, warnings: &mut Vec<String>) -> i
         imported.map_err(|failure| damaged(failure.0))
     })?;
     let store = import.finish(newest);
-    let (oldest, missing_leases) = (
-        store.contents().compacted(),
-        store.leases().count().saturating_sub(leases),
-    );
+    let oldest = store.contents().compacted();
+    let missing_leases = store.leases().count().saturating_sub(leases);
     if oldest > compacted {
         warnings.push(format!(
             "its history has gaps, so it was compacted at revision {oldest}"
@@ -123,10 +125,8 @@ fn put_at(revision: Revision, pair: wire::KeyValue) -> io::Result<KeyValue> {
             "a key of revision {revision} has an invalid revision or version"
         )));
     }
-    let (create_revision, lease) = (
-        Revision(create),
-        Some(LeaseId(pair.lease)).filter(|id| id.0 != 0),
-    );
+    let create_revision = Revision(create);
+    let lease = Some(LeaseId(pair.lease)).filter(|id| id.0 != 0);
     Ok(KeyValue {
         key: pair.key,
         value: pair.value,
@@ -138,7 +138,9 @@ fn put_at(revision: Revision, pair: wire::KeyValue) -> io::Result<KeyValue> {
 }
 
 fn accounts(reader: &mut Reader<impl Read + Seek>, hash: &[u8]) -> io::Result<Accounts> {
-    let (mut is_enabled, mut revision, mut account_list) = (false, 0, AccountList::default());
+    let mut is_enabled = false;
+    let mut revision = 0;
+    let mut account_list = AccountList::default();
     reader.read(schema::AUTH, |key, value| {
         let unreadable = || damaged("the state of authentication cannot be read");
         match (key, value) {

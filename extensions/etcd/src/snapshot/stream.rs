@@ -59,7 +59,8 @@ pub(crate) async fn stream_snapshot(
         .run(prepare)
         .await?
         .ok_or_else(too_many_requests)?;
-    let (remaining_bytes, writing) = (writer.file_bytes(), Some((writer, Sha256::new())));
+    let remaining_bytes = writer.file_bytes();
+    let writing = Some((writer, Sha256::new()));
     let state = SnapshotStream {
         member,
         writing,
@@ -80,7 +81,8 @@ async fn read_state(member: &Member) -> Result<(Store, Arc<Accounts>), Status> {
         member.read(ReadLevel::Linearizable, read).await
     };
     let status = member.status().borrow().clone();
-    let (applied, last) = (status.applied, status.last);
+    let applied = status.applied;
+    let last = status.last;
     // The empty state of a member without entries would look like a valid backup.
     if linearizable.is_ok() || last == Index::ZERO {
         return linearizable;

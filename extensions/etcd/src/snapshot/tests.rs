@@ -32,12 +32,11 @@ const AT: ApplyContext = ApplyContext {
 
 /// Returns a state with accounts, after `commands` random commands.
 fn random_state(seed: u64, commands: u64) -> State {
-    let (mut state, rng) = (State::default(), &mut Prng::of(seed, NodeId(1)));
+    let mut state = State::default();
+    let rng = &mut Prng::of(seed, NodeId(1));
     for _ in 0..commands {
-        let (key, lease) = (
-            format!("k{}", rng.below(20)),
-            LeaseId(1 + rng.below(3).cast_signed()),
-        );
+        let key = format!("k{}", rng.below(20));
+        let lease = LeaseId(1 + rng.below(3).cast_signed());
         let put = Put::new(key.clone(), vec![7; rng.below(3000) as usize]);
         let command = match rng.below(12) {
             0 => Command::Grant {
@@ -53,7 +52,9 @@ fn random_state(seed: u64, commands: u64) -> State {
         };
         let _ = state.apply(AT, command.into());
     }
-    let (root, ann, role) = (|| "root".to_owned(), || "ann".to_owned(), || "r".to_owned());
+    let root = || "root".to_owned();
+    let ann = || "ann".to_owned();
+    let role = || "r".to_owned();
     for change in [
         AccountChange::AddUser {
             name: root(),
@@ -110,7 +111,8 @@ fn imported(database: &[u8]) -> io::Result<Imported> {
         Reader::open(Cursor::new(database), database.len() as u64)?,
         b"hash",
     )?;
-    let (mut bytes, mut restored) = (Vec::new(), State::default());
+    let mut bytes = Vec::new();
+    let mut restored = State::default();
     imported.state.snapshot().write_to(&mut bytes).unwrap();
     restored.restore(&mut &bytes[..]).unwrap();
     assert_eq!(
@@ -199,8 +201,8 @@ fn import_etcd_database(compactions: [u64; 2], records: &[Record]) -> Imported {
     };
     let keys = (0..).zip(records).map(
         |(sub_revision, &(revision, key, create_revision, version))| {
-            let (mod_revision, lease) =
-                (revision.cast_signed(), if key == "leased" { -5 } else { 0 });
+            let mod_revision = revision.cast_signed();
+            let lease = if key == "leased" { -5 } else { 0 };
             let pair = KeyValue {
                 key: key.into(),
                 create_revision,
@@ -223,7 +225,8 @@ fn import_etcd_database(compactions: [u64; 2], records: &[Record]) -> Imported {
         )
     });
     let buckets = || {
-        let (keys, meta) = (keys.clone().into_iter(), meta.clone().into_iter());
+        let keys = keys.clone().into_iter();
+        let meta = meta.clone().into_iter();
         vec![
             Bucket::new(schema::KEYS, keys),
             Bucket::new(schema::META, meta),
@@ -359,15 +362,14 @@ fn import_key_with_missing_lease_keeps_key() {
 
 #[test]
 fn import_flipped_bytes_fails_or_gives_valid_state() {
-    let (mut file, rng) = (database(&random_state(5, 12)), &mut Prng::of(1, NodeId(1)));
+    let mut file = database(&random_state(5, 12));
+    let rng = &mut Prng::of(1, NodeId(1));
     let structural: Vec<_> = (0..file.len())
         .filter(|at| ![0, 7].contains(&file[*at]))
         .collect();
     for _ in 0..2000 {
-        let (at, flipped) = (
-            structural[rng.below(structural.len() as u64) as usize],
-            1_u8 << rng.below(8),
-        );
+        let at = structural[rng.below(structural.len() as u64) as usize];
+        let flipped = 1_u8 << rng.below(8);
         file[at] ^= flipped;
         if let Err(error) = imported(&file) {
             assert_eq!(
@@ -410,7 +412,8 @@ async fn restored(backup: Vec<u8>) -> State {
         name: "new".to_owned(),
         members: vec![NodeId(1)],
     };
-    let (backup, log) = (Cursor::new(backup), (NodeId(1), MemoryLog::new()));
+    let backup = Cursor::new(backup);
+    let log = (NodeId(1), MemoryLog::new());
     restore_backup::<Raft, _>("old", backup, &new, log, State::default())
         .await
         .unwrap()

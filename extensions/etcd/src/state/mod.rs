@@ -369,7 +369,8 @@ impl StateMachine for State {
     }
 
     fn snapshot(&self) -> StateSnapshot {
-        let (members, accounts) = (self.members.clone(), self.accounts.clone());
+        let members = self.members.clone();
+        let accounts = self.accounts.clone();
         let limits = (self.quotas.clone(), self.tokens.clone(), self.time);
         StateSnapshot {
             store: self.store.snapshot(),

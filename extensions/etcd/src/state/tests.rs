@@ -29,7 +29,8 @@ fn filled() -> State {
 
 #[test]
 fn snapshot_without_accounts_round_trips() {
-    let (state, mut bytes) = (filled(), Vec::new());
+    let state = filled();
+    let mut bytes = Vec::new();
     state.snapshot().write_to(&mut bytes).unwrap();
     State::proofread(0, &mut &bytes[..]).unwrap();
     let mut restored = State::default();
@@ -40,15 +41,14 @@ fn snapshot_without_accounts_round_trips() {
 }
 
 fn with_accounts() -> State {
-    let (mut state, at) = (
-        filled(),
-        ApplyContext {
-            index: Index(2),
-            offset: 0,
-            time: LogTime(0),
-        },
-    );
-    let (root, role) = (|| "root".to_owned(), || "r".to_owned());
+    let mut state = filled();
+    let at = ApplyContext {
+        index: Index(2),
+        offset: 0,
+        time: LogTime(0),
+    };
+    let root = || "root".to_owned();
+    let role = || "r".to_owned();
     for change in [
         AccountChange::AddUser {
             name: root(),
@@ -93,7 +93,8 @@ fn written(state: &State) -> Vec<u8> {
 #[test]
 fn snapshot_with_accounts_restores_permissions() {
     let state = with_accounts();
-    let (mut restored, bytes) = (State::default(), written(&state));
+    let mut restored = State::default();
+    let bytes = written(&state);
     State::proofread(1, &mut &bytes[..]).unwrap();
     restored.restore(&mut &bytes[..]).unwrap();
     assert_eq!(
@@ -114,15 +115,14 @@ fn snapshot_with_accounts_restores_permissions() {
 
 #[test]
 fn snapshot_contains_alarm_until_disarmed() {
-    let (mut state, at) = (
-        with_accounts(),
-        ApplyContext {
-            index: Index(3),
-            offset: 0,
-            time: LogTime(0),
-        },
-    );
-    let (before, alarm) = (written(&state), Alarm { member: 7, kind: 1 });
+    let mut state = with_accounts();
+    let at = ApplyContext {
+        index: Index(3),
+        offset: 0,
+        time: LogTime(0),
+    };
+    let before = written(&state);
+    let alarm = Alarm { member: 7, kind: 1 };
     state.apply(at, Command::Raise(alarm)).unwrap();
     let mut restored = State::default();
     restored.restore(&mut &written(&state)[..]).unwrap();
@@ -202,14 +202,12 @@ fn snapshot_truncated_or_with_wrong_magic_is_rejected() {
 
 #[test]
 fn timer_of_store_ends_expired_leases_despite_accounts() {
-    let (mut state, at) = (
-        State::default(),
-        ApplyContext {
-            index: Index(3),
-            offset: 0,
-            time: LogTime(0),
-        },
-    );
+    let mut state = State::default();
+    let at = ApplyContext {
+        index: Index(3),
+        offset: 0,
+        time: LogTime(0),
+    };
     state
         .apply(at, coordination::Command::MEASURE.into())
         .unwrap();

@@ -34,10 +34,8 @@ fn literal(start: &[u8], value: &str) -> Vec<u8> {
 
 /// Returns the frames of a `Range` call with the encoded field `authority`.
 fn range(stream: u32, authority: &[u8], data_flags: u8) -> Vec<u8> {
-    let (path, content_type) = (
-        literal(b"\x04", "/etcdserverpb.KV/Range"),
-        literal(b"\x0f\x10", "application/grpc"),
-    );
+    let path = literal(b"\x04", "/etcdserverpb.KV/Range");
+    let content_type = literal(b"\x0f\x10", "application/grpc");
     let fields = [&b"\x83\x86"[..], &path, authority, &content_type].concat();
     [
         frame(HEADERS, END_HEADERS, stream, &fields),
@@ -63,10 +61,8 @@ async fn assert_responses(frames: &[u8], mut streams: Vec<u32>) {
             .await
             .unwrap()
             .unwrap();
-        let (_flags, stream) = (
-            socket.read_u8().await.unwrap(),
-            socket.read_u32().await.unwrap(),
-        );
+        let _flags = socket.read_u8().await.unwrap();
+        let stream = socket.read_u32().await.unwrap();
         let mut payload = vec![0; length_and_kind as usize >> 8];
         socket.read_exact(&mut payload).await.unwrap();
         let kind = length_and_kind.to_be_bytes()[3];
@@ -81,7 +77,8 @@ async fn assert_responses(frames: &[u8], mut streams: Vec<u32>) {
 
 #[tokio::test]
 async fn burst_of_cancelled_calls_keeps_connection() {
-    let (authority, cancel) = (literal(b"\x01", "a"), 8_u32.to_be_bytes());
+    let authority = literal(b"\x01", "a");
+    let cancel = 8_u32.to_be_bytes();
     let cancelled = |stream| {
         [
             range(stream, &authority, 0),
@@ -103,7 +100,8 @@ async fn invalid_authority_is_served_as_literal_and_from_table() {
         "#initially=[127.0.0.1:2379;127.0.0.2:2379]",
         "http://127.0.0.1:2379",
     ] {
-        let (indexing, newest_entry) = (literal(b"\x41", authority), b"\xbe".to_vec());
+        let indexing = literal(b"\x41", authority);
+        let newest_entry = b"\xbe".to_vec();
         let streams: Vec<u32> = (1..800).step_by(2).collect();
         let fields = [&indexing, &newest_entry].into_iter().cycle();
         let frames = streams

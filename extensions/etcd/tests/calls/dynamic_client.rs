@@ -124,10 +124,8 @@ impl DynamicClient {
                     .unwrap()
                     .to_owned()
             };
-            let (user, token) = (
-                text(method.input(), &message, "name"),
-                text(method.output(), response, "token"),
-            );
+            let user = text(method.input(), &message, "name");
+            let token = text(method.output(), response, "token");
             self.tokens.lock().unwrap().insert(user, token);
         }
         format_response(&method, response)

@@ -301,15 +301,13 @@ async fn gateway_sends_large_ranges_and_snapshots_completely() {
     )
     .await;
     assert!(range["count"] == "3" && (0..3).all(|index| range["kvs"][index]["value"] == value));
-    let (mut snapshot, mut file) = (
-        send(
-            address,
-            Version::HTTP_11,
-            post("/v3/maintenance/snapshot", ""),
-        )
-        .await,
-        Vec::new(),
-    );
+    let mut snapshot = send(
+        address,
+        Version::HTTP_11,
+        post("/v3/maintenance/snapshot", ""),
+    )
+    .await;
+    let mut file = Vec::new();
     while let Some(line) = snapshot.next().await {
         STANDARD
             .decode_vec(line["result"]["blob"].as_str().unwrap(), &mut file)
@@ -444,10 +442,8 @@ async fn gateway_admits_only_listed_hosts_and_origins() {
 async fn gateway_takes_no_user_from_client_certificate() {
     let authority = Authority::default();
     let (tls, _directory) = mutual_tls(&authority);
-    let (config, tls) = (
-        ServerConfig::default().bcrypt_cost(4),
-        Some(tls.name_users()),
-    );
+    let config = ServerConfig::default().bcrypt_cost(4);
+    let tls = Some(tls.name_users());
     let (_node, address) = first_member(
         1,
         NodeConfig::default(),

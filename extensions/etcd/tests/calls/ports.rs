@@ -148,7 +148,8 @@ pub(crate) fn mutual_tls(authority: &Authority) -> (Tls, TempDir) {
         std::fs::write(directory.path().join(name), text).unwrap();
         directory.path().join(name)
     };
-    let ([certificate, key], root) = (signed(authority, "member"), file("ca.pem", authority.pem()));
+    let [certificate, key] = signed(authority, "member");
+    let root = file("ca.pem", authority.pem());
     (
         Tls::from_files(
             file("own.pem", certificate),
@@ -319,10 +320,8 @@ async fn admits(
             pem::certificates(certificate, "").unwrap(),
             pem::private_key(key, "").unwrap(),
         );
-    let (connector, stream) = (
-        TlsConnector::from(Arc::new(client.unwrap())),
-        TcpStream::connect(address).await.unwrap(),
-    );
+    let connector = TlsConnector::from(Arc::new(client.unwrap()));
+    let stream = TcpStream::connect(address).await.unwrap();
     let response = async {
         http_request(
             connector
@@ -382,10 +381,8 @@ async fn tls_policy_decides_which_clients_are_admitted() {
 #[tokio::test]
 async fn self_signed_authority_is_admitted_while_trusted_and_valid() {
     let self_signed = |year| {
-        let (mut params, key) = (
-            rcgen::CertificateParams::default(),
-            rcgen::KeyPair::generate().unwrap(),
-        );
+        let mut params = rcgen::CertificateParams::default();
+        let key = rcgen::KeyPair::generate().unwrap();
         params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
         params.not_after = rcgen::date_time_ymd(year, 1, 1);
         [
@@ -393,7 +390,9 @@ async fn self_signed_authority_is_admitted_while_trusted_and_valid() {
             key.serialize_pem().into_bytes(),
         ]
     };
-    let (valid, expired, unknown) = (self_signed(3000), self_signed(2020), self_signed(3000));
+    let valid = self_signed(3000);
+    let expired = self_signed(2020);
+    let unknown = self_signed(3000);
     let trusted = [&*valid[0], &expired[0]].concat();
     let trust = |config: &mut TlsConfig| {
         std::fs::write(config.authority.as_ref().unwrap(), &trusted).unwrap()

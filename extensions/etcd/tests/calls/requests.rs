@@ -182,15 +182,14 @@ async fn range_stream_pages_add_up_to_whole_range() {
     }
     let list = async |request: RangeRequest| {
         let mut client = client(&channel).await;
-        let (path, codec) = (
-            PathAndQuery::from_static("/etcdserverpb.KV/RangeStream"),
-            ProstCodec::default(),
-        );
+        let path = PathAndQuery::from_static("/etcdserverpb.KV/RangeStream");
+        let codec = ProstCodec::default();
         let mut parts = client
             .server_streaming(Request::new(request), path, codec)
             .await?
             .into_inner();
-        let (mut keys, mut sizes) = (String::new(), Vec::new());
+        let mut keys = String::new();
+        let mut sizes = Vec::new();
         loop {
             let part: RangeStreamResponse = parts.message().await?.unwrap();
             let part = part.range_response.unwrap();
@@ -273,10 +272,8 @@ async fn large_range_during_writes_is_complete_and_consistent() {
         ..RangeRequest::default()
     };
     let mut client = client(&channel).await;
-    let (path, codec) = (
-        PathAndQuery::from_static("/etcdserverpb.KV/Range"),
-        ProstCodec::default(),
-    );
+    let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
+    let codec = ProstCodec::default();
     let mut unread = client
         .server_streaming(Request::new(all.clone()), path, codec)
         .await
@@ -343,13 +340,11 @@ async fn fencing_token_increases_with_each_lock_holder() {
     let mut tokens = Vec::new();
     for _ in 0..2 {
         let mut client = client(&channel).await;
-        let (path, lock) = (
-            PathAndQuery::from_static("/v3lockpb.Lock/Lock"),
-            LockRequest {
-                name: "l".into(),
-                lease: 0,
-            },
-        );
+        let path = PathAndQuery::from_static("/v3lockpb.Lock/Lock");
+        let lock = LockRequest {
+            name: "l".into(),
+            lease: 0,
+        };
         let lock_response: Response<LockResponse> = client
             .unary(Request::new(lock), path, ProstCodec::default())
             .await
@@ -379,7 +374,9 @@ async fn fencing_token_increases_with_each_lock_holder() {
 
 /// Adds the users `root` and `ann`, and enables authentication. `ann` may read and write the keys under "a/".
 async fn enable_auth(node: &Node<State>, channel: &Channel) {
-    let (root, ann, role) = (|| "root".to_owned(), || "ann".to_owned(), || "r".to_owned());
+    let root = || "root".to_owned();
+    let ann = || "ann".to_owned();
+    let role = || "r".to_owned();
     for name in [root(), ann()] {
         let add = AuthUserAddRequest {
             name,
@@ -410,7 +407,8 @@ async fn enable_auth(node: &Node<State>, channel: &Channel) {
 }
 
 fn permit(key: &'static str, range_end: &'static str) -> AccountChange {
-    let (role, access) = ("r".to_owned(), Access::ReadWrite);
+    let role = "r".to_owned();
+    let access = Access::ReadWrite;
     AccountChange::Permit {
         role,
         key: key.into(),
@@ -485,11 +483,10 @@ async fn watch_after_revoked_permission_is_cancelled_without_events() {
         "{end:?}"
     );
 
-    let (ann, root) = (
-        log_in(&channel, "ann", "secret").await,
-        log_in(&channel, "root", "secret").await,
-    );
-    let (ann, root) = (ann.unwrap(), root.unwrap());
+    let ann = log_in(&channel, "ann", "secret").await;
+    let root = log_in(&channel, "root", "secret").await;
+    let ann = ann.unwrap();
+    let root = root.unwrap();
     for _ in 0..20 {
         let mut responses = watch(&channel, &ann).await;
         put(&channel, &ann, "a/1").await.unwrap();
@@ -566,7 +563,8 @@ async fn lock_request_without_permission_fails_and_leaves_queue() {
     let root = log_in(&channel, "root", "secret").await.unwrap();
     let ann = log_in(&channel, "ann", "secret").await.unwrap();
     let lock = |token: &str, name: &'static str| {
-        let (channel, token) = (channel.clone(), token.to_owned());
+        let channel = channel.clone();
+        let token = token.to_owned();
         let request = LockRequest {
             name: name.into(),
             lease: 0,

@@ -367,10 +367,8 @@ fn start_member(machines: &mut [Machine], position: usize, scheme: &str, flags: 
         .iter()
         .enumerate()
         .map(|(at, machine)| machine.expand(&format!("n{at}={scheme}://localhost:{{peer}}")));
-    let (cluster, peer) = (
-        listed.collect::<Vec<_>>().join(","),
-        format!("{scheme}://localhost:{{peer}}"),
-    );
+    let cluster = listed.collect::<Vec<_>>().join(",");
+    let peer = format!("{scheme}://localhost:{{peer}}");
     machines[position].start(&format!(
         "--name=n{position} --data-dir=data --listen-client-urls={PLAIN} --initial-cluster={cluster} --listen-peer-urls={peer}
          --initial-advertise-peer-urls={peer} {flags}"
@@ -536,7 +534,8 @@ async fn restarted_member_without_majority_serves_own_state() {
 async fn restarted_member_without_majority_does_not_forget_auth() {
     let mut machines = machines(["a", "b"]);
     start_all(&mut machines, "http", "");
-    let (first, root) = (&machines[0], || "root".to_owned());
+    let first = &machines[0];
+    let root = || "root".to_owned();
     for _ in 0..70 {
         eventually("a write", async || first.put(PLAIN, b"secret").await).await;
     }

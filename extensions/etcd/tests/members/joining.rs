@@ -20,7 +20,8 @@ async fn remove(cluster: &Cluster, at: u64, id: u64) -> MemberRemoveResponse {
 
 #[tokio::test]
 async fn new_member_without_token_joins_after_failed_attempts() {
-    let (trusted, foreign) = (Authority::named("ours"), Authority::named("foreign"));
+    let trusted = Authority::named("ours");
+    let foreign = Authority::named("foreign");
     let issued = |authority: &Authority| {
         let [certificate, key] = authority.issue(&["127.0.0.1"]);
         Some([trusted.pem(), certificate, key])

@@ -119,7 +119,8 @@ async fn lowest_quota_stops_writes_at_all_members_until_compaction() {
 #[tokio::test]
 async fn lease_across_leader_change_does_not_end_early() {
     let mut cluster = Cluster::start("raft").await;
-    let (first, sent_at) = (status(&cluster, 1).await, Instant::now());
+    let first = status(&cluster, 1).await;
+    let sent_at = Instant::now();
     let grant = LeaseGrantRequest { ttl: 3, id: 0 };
     cluster
         .call::<_, LeaseGrantResponse>(1, "Lease/LeaseGrant", grant)
@@ -165,7 +166,8 @@ async fn token_in_use_outlives_its_ttl_and_idle_token_expires() {
     cluster.log_in().await;
     let idle = cluster.token.take();
     cluster.log_in().await;
-    let (mut logged_in_at, mut used_at) = (Instant::now(), Instant::now());
+    let mut logged_in_at = Instant::now();
+    let mut used_at = Instant::now();
     while logged_in_at.elapsed() < 2 * TTL {
         let sent_at = Instant::now();
         if read(&cluster, 2).await.is_err() {

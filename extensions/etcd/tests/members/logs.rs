@@ -11,7 +11,8 @@ use super::processes::{Cluster, PROGRAM};
 /// The member fails to start, so that it exits after it has logged.
 #[test]
 fn json_log_by_flag_or_variable_has_warnings_and_errors() {
-    let (directory, [client, peer]) = (tempfile::tempdir().unwrap(), free_ports());
+    let directory = tempfile::tempdir().unwrap();
+    let [client, peer] = free_ports();
     for (flag, variable) in [("--log-format=json", ""), ("--log-format=", "json")] {
         let mut command = Command::new(PROGRAM);
         command.args([

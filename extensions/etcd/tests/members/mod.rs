@@ -22,7 +22,8 @@ use tests::authority::Authority;
 
 /// Returns a request to watch all keys from the next revision on.
 fn everything() -> WatchRequest {
-    let (key, range_end) = (b"\0"[..].into(), b"\0"[..].into());
+    let key = b"\0"[..].into();
+    let range_end = b"\0"[..].into();
     let create = WatchCreateRequest {
         key,
         range_end,
@@ -75,7 +76,8 @@ async fn assert_member_3_is_rejected(cluster: &mut Cluster) {
 
 #[tokio::test]
 async fn peer_tls_with_wrong_authority_or_host_is_rejected() {
-    let (trusted, foreign) = (Authority::named("ours"), Authority::named("foreign"));
+    let trusted = Authority::named("ours");
+    let foreign = Authority::named("foreign");
     let issued = |authority: &Authority, host: &str| {
         let [certificate, key] = authority.issue(&[host]);
         Some([trusted.pem(), certificate, key])

@@ -115,7 +115,8 @@ async fn series_and_probes_show_lost_leader_and_majority() {
         value(&cluster.metrics(leader).await, "etcd_server_is_leader") == Some(1.0)
     })
     .await;
-    let (survivor, other) = (1 + leader % 3, 1 + (leader + 1) % 3);
+    let survivor = 1 + leader % 3;
+    let other = 1 + (leader + 1) % 3;
     let before = cluster.metrics(survivor).await;
     cluster.kill(leader);
     assert_rises(

@@ -240,7 +240,8 @@ impl Cluster {
     /// Returns the bytes that `etcdctl snapshot save` would write.
     pub(crate) async fn snapshot(&self, id: u64) -> Result<Vec<u8>, Status> {
         let path = PathAndQuery::from_static("/etcdserverpb.Maintenance/Snapshot");
-        let (mut client, request) = (self.client(id).await?, self.with_token(SnapshotRequest {}));
+        let mut client = self.client(id).await?;
+        let request = self.with_token(SnapshotRequest {});
         let mut chunks: Streaming<SnapshotResponse> = client
             .server_streaming(request, path, ProstCodec::default())
             .await?

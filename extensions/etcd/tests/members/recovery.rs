@@ -7,7 +7,8 @@ use super::processes::Cluster;
 
 /// Replaces a member's data directory by a copy.
 fn replace_by_copy(cluster: &Cluster, id: u64) {
-    let (data, copy) = (cluster.data(id), cluster.data(id).with_extension("copy"));
+    let data = cluster.data(id);
+    let copy = cluster.data(id).with_extension("copy");
     assert!(
         Command::new("cp")
             .arg("-a")
@@ -127,7 +128,8 @@ async fn damaged_member_of_changed_cluster_rejoins_only_with_flag() {
 
 #[tokio::test]
 async fn forced_cluster_with_wal_directory_keeps_data_there() {
-    let (disk, mut cluster) = (tempfile::tempdir().unwrap(), Cluster::start("raft").await);
+    let disk = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start("raft").await;
     cluster.put(1, "key".to_owned()).await;
     (1..=3).for_each(|id| cluster.kill(id));
     assert!(

@@ -129,7 +129,8 @@ async fn restore_on_any_engine_keeps_history_leases_and_users() {
 
 #[test]
 fn restore_invalid_file_fails_and_leaves_no_directory() {
-    let (cluster, directory) = (Cluster::new("raft"), TempDir::new().unwrap());
+    let cluster = Cluster::new("raft");
+    let directory = TempDir::new().unwrap();
     let file = directory.path().join("notes.txt");
     fs::write(&file, "not a snapshot").unwrap();
     for _ in 0..2 {
@@ -145,10 +146,8 @@ fn restore_invalid_file_fails_and_leaves_no_directory() {
 #[tokio::test]
 async fn snapshot_without_majority_restores_with_same_token_and_bump() {
     let mut cluster = Cluster::start("raft").await;
-    let (compacted, revision) = (
-        cluster.put(1, "a".to_owned()).await,
-        cluster.put(1, "a".to_owned()).await,
-    );
+    let compacted = cluster.put(1, "a".to_owned()).await;
+    let revision = cluster.put(1, "a".to_owned()).await;
     let (old_cluster, _) = cluster.identity(1).await;
     // After its restart, member 1 does not know that the last writes are committed.
     (1..=3).for_each(|id| cluster.kill(id));

@@ -25,7 +25,8 @@ pub(crate) async fn run(options: &AdminOptions) -> Result<(), String> {
             .filter(|password| !password.is_empty()),
     };
     let tls = options.tls_ca.as_deref().map(client_tls_from).transpose()?;
-    let (endpoint, words) = (&options.endpoint, words(&options.admin_request));
+    let endpoint = &options.endpoint;
+    let words = words(&options.admin_request);
     let no_response = |error: &dyn Display| {
         format!(
             "no member responds at {endpoint}: {error}; give the client address of a running member with --endpoint"

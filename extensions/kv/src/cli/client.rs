@@ -85,7 +85,8 @@ struct CommandRunner {
 impl CommandRunner {
     /// Executes the lines of standard input. Prints each reply before it reads the next line.
     async fn run_lines(&mut self) -> Result<(), String> {
-        let (mut replied, mut failed) = (0_u64, 0_u64);
+        let mut replied = 0_u64;
+        let mut failed = 0_u64;
         while let Some(mut line) = next_line(self.limits.request_bytes_max).await? {
             // PowerShell begins piped text with a byte order mark.
             if replied == 0 && line.starts_with(b"\xef\xbb\xbf") {

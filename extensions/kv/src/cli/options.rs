@@ -249,7 +249,8 @@ impl FromStr for Peer {
         const FORM: &str =
             "write it as ID=ADDR, such as 1=10.0.0.1:7000, with commas between the members";
         let (id, address) = text.split_once('=').ok_or(FORM)?;
-        let (id, address) = (member_id(id)?, address.trim());
+        let id = member_id(id)?;
+        let address = address.trim();
         // A list with another separator would otherwise parse as a single member with an odd address.
         if address.is_empty()
             || address.contains(|sign: char| sign.is_whitespace() || "=;,".contains(sign))

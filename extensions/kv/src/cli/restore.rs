@@ -151,7 +151,8 @@ mod tests {
             .await
             .unwrap();
 
-        let (backup, into) = (path("backup"), path("new"));
+        let backup = path("backup");
+        let into = path("new");
         let words = [&backup, "--new-cluster", "kv-2", "--into", &into];
         let refused = restore(&words).await.unwrap_err();
         assert!(

@@ -121,10 +121,8 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Exp
         .await
         .map_err(|error| error.to_string())?;
     let mut termination = Termination::new()?;
-    let (waiting, listen) = (
-        open_waiting(&options, &credentials, &clients).await?,
-        peer_listener.local_addr(),
-    );
+    let waiting = open_waiting(&options, &credentials, &clients).await?;
+    let listen = peer_listener.local_addr();
     let discovered = tokio::select! {
         found = options.discovery.find(&options.common, listen, &options.data, &credentials, &waiting) => found?,
         () = termination.requested() => return Ok(()),
@@ -169,7 +167,8 @@ pub(crate) async fn run_one(options: NodeOptions, joins: bool) -> Result<(), Exp
         running = member.start(stop.clone()) => running?,
         () = termination.requested() => return Ok(()),
     };
-    let (node, status) = (running.node.clone(), running.node.status());
+    let node = running.node.clone();
+    let status = running.node.status();
     match &discovered {
         Some((discovery, _)) => discovery.follow(&node).await,
         None if !joins => warn_if_peers_differ(&status, &peers),

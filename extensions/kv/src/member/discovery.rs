@@ -79,12 +79,10 @@ impl DiscoveryOptions {
             .follow_moves(!self.no_follow_moves)
             .voters(self.voters)
             .zone(common.zone.clone());
-        let (config, cluster) = (
-            config
-                .bootstrap(!self.no_bootstrap)
-                .leave_on_stop(self.leave_on_stop),
-            &common.cluster,
-        );
+        let config = config
+            .bootstrap(!self.no_bootstrap)
+            .leave_on_stop(self.leave_on_stop);
+        let cluster = &common.cluster;
         let discovery = config.start(cluster, &self.seeds, listen, directory).await;
         let discovery = discovery.map_err(|error| error.to_string())?;
         waiting.show(discovery.clone());

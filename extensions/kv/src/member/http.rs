@@ -109,7 +109,8 @@ impl Http {
 fn page_tls(tls: ListenerTls) -> PageTls {
     let lock = Arc::<Mutex<()>>::default();
     PageTls::new(move |stream| {
-        let (tls, lock) = (tls.clone(), lock.clone());
+        let tls = tls.clone();
+        let lock = lock.clone();
         async move { throttled(&lock, tls.accept_http(stream)).await }
     })
 }

@@ -74,10 +74,8 @@ impl ClientAuthentication {
         options: &MemberOptions,
         credentials: &LoadedCredentials,
     ) -> Result<Self, String> {
-        let (passwords, access) = (
-            options.passwords.load()?,
-            options.client_secrets.load(&credentials.reloader)?,
-        );
+        let passwords = options.passwords.load()?;
+        let access = options.client_secrets.load(&credentials.reloader)?;
         passwords.add_to(&credentials.reloader);
         Ok(Self {
             passwords,
@@ -159,11 +157,9 @@ impl Member {
         };
         let page_tls = self.credentials.client_tls.clone();
         self.check_open_ports(passwords.are_required())?;
-        let (admin_command, client_address, http) = (
-            self.admin_command(),
-            self.client_listen.clone(),
-            self.http.clone(),
-        );
+        let admin_command = self.admin_command();
+        let client_address = self.client_listen.clone();
+        let http = self.http.clone();
         let waiting = mem::take(&mut self.waiting);
         let node = self.start_node()?;
         let _credentials_check = node.add_health_check(credentials_check);
@@ -181,7 +177,8 @@ impl Member {
         let encrypted =
             encrypted.map(|(socket, tls)| listen(socket).map(|listener| (listener, tls)));
         let _ = serving.send(node.clone());
-        let (mut stopping, mut status) = (stop.subscribe(), node.watch());
+        let mut stopping = stop.subscribe();
+        let mut status = node.watch();
         let stopped = async {
             tokio::select! {
                 _ = stopping.wait_for(|stopping| *stopping) => {}
@@ -287,7 +284,8 @@ impl Member {
 
     /// Builds and starts the node.
     fn start_node(self) -> Result<Node<Store>, StartError> {
-        let (config, log) = (self.common.node_config(), self.common.log_config());
+        let config = self.common.node_config();
+        let log = self.common.log_config();
         let builder = Node::builder(self.common.cluster, self.id, self.members, Store::default())
             .config(config)
             .storage(FileLog::open_with_config(&self.data, log)?)

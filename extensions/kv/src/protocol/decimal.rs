@@ -51,7 +51,8 @@ impl Decimal {
 
 impl fmt::Display for Decimal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (whole, fraction) = (self.0 / ONE, (self.0 % ONE).unsigned_abs());
+        let whole = self.0 / ONE;
+        let fraction = (self.0 % ONE).unsigned_abs();
         let sign = if self.0 < 0 && whole == 0 { "-" } else { "" };
         let fraction = format!("{fraction:017}");
         match fraction.trim_end_matches('0') {

@@ -100,7 +100,8 @@ pub(crate) fn scan(words: &Words<'_>) -> Parsed {
         .ok()
         .and_then(|word| word.parse().ok())
         .ok_or(invalid)?;
-    let (mut pattern, mut count) = (Bytes::from_static(b"*"), 10);
+    let mut pattern = Bytes::from_static(b"*");
+    let mut count = 10;
     let mut options = words.list[2..].iter();
     while let Some(option) = options.next() {
         let value = options.next().ok_or(Reply::SYNTAX_ERROR)?;
@@ -261,7 +262,8 @@ pub(crate) fn subtract(words: &Words<'_>) -> Parsed {
 
 /// Parses APPEND.
 pub(crate) fn append(words: &Words<'_>) -> Parsed {
-    let (key, tail) = (words.key(1)?, words.value(2)?);
+    let key = words.key(1)?;
+    let tail = words.value(2)?;
     Ok(Request::Step(Step::Append {
         key,
         tail,
@@ -271,7 +273,8 @@ pub(crate) fn append(words: &Words<'_>) -> Parsed {
 
 /// Parses `CAS key old new`. The reply is 1 if `new` replaced `old`, and 0 otherwise.
 pub(crate) fn compare_and_set(words: &Words<'_>) -> Parsed {
-    let (old, new) = (words.value(2)?, words.value(3)?);
+    let old = words.value(2)?;
+    let new = words.value(3)?;
     Ok(Request::Step(Step::CompareAndSet {
         key: words.key(1)?,
         old,

@@ -93,7 +93,8 @@ impl Limits {
     }
 
     fn within(self, files: u64) -> (Self, Vec<String>) {
-        let (mut effective_limits, mut warnings) = (self, Vec::new());
+        let mut effective_limits = self;
+        let mut warnings = Vec::new();
         effective_limits.connections_max = usize::try_from(files / 4)
             .unwrap_or(usize::MAX)
             .min(self.connections_max);

@@ -128,7 +128,9 @@ impl ReadModifyWrite {
 
     /// Returns a step that sets the key to `value` and keeps its TTL.
     fn replacement(&self, value: Bytes) -> Step {
-        let (condition, lifetime, answer) = (Condition::Always, Lifetime::Kept, SetAnswer::Done);
+        let condition = Condition::Always;
+        let lifetime = Lifetime::Kept;
+        let answer = SetAnswer::Done;
         Step::Set(Set {
             key: self.key.clone(),
             value,

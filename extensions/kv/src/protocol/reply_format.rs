@@ -59,7 +59,8 @@ fn byte_range(value: &Bytes, first: i64, last: i64) -> Bytes {
             from_end
         }
     };
-    let (first, last) = (position(first), position(last).min(length - 1));
+    let first = position(first);
+    let last = position(last).min(length - 1);
     match (usize::try_from(first), usize::try_from(last)) {
         (Ok(first), Ok(last)) if first <= last => value.slice(first..=last),
         _ => Bytes::new(),

@@ -131,7 +131,8 @@ fn conditions(words: &[Bytes]) -> Result<Vec<ExpireIf>, Reply> {
 /// Parses `GETEX key [EX seconds | PX milliseconds | EXAT second | PXAT millisecond | PERSIST]`.
 pub(crate) fn get_and_expire(words: &Words<'_>) -> Parsed {
     let key = words.key(1)?;
-    let (mut expiry, mut persists): (Option<(Expiry, &Bytes)>, _) = (None, false);
+    let mut expiry: Option<(Expiry, &Bytes)> = None;
+    let mut persists: _ = false;
     let mut options = words.list[2..].iter();
     while let Some(option) = options.next() {
         let option = option.to_ascii_lowercase();

@@ -118,7 +118,8 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
         loop {
             self.start_commands(cx);
             self.pipeline.send_batch();
-            let (is_blocked, in_flight) = (self.is_blocked(), self.pipeline.len());
+            let is_blocked = self.is_blocked();
+            let in_flight = self.pipeline.len();
             let bytes_max = self.reply_bytes_max();
             self.pipeline.collect_replies(
                 cx,
@@ -221,10 +222,8 @@ impl<'a, R: AsyncRead + Unpin, W: AsyncWrite + Unpin> Connection<'a, R, W> {
 
     /// Waits until the client accepts replies, a command completes, or input arrives for which there is capacity.
     async fn wait(&mut self) -> Result<(), CloseReason> {
-        let (writes, collects) = (
-            !self.replies.is_empty(),
-            self.replies.bytes.len() < self.reply_bytes_max(),
-        );
+        let writes = !self.replies.is_empty();
+        let collects = self.replies.bytes.len() < self.reply_bytes_max();
         // With a full pipeline, read only enough to detect a further command.
         let can_start = self.held_back.is_none() && self.has_capacity();
         let reads = self.state == State::Open && (can_start || self.input.len() < READ_BYTES);

@@ -39,17 +39,16 @@ mod tests {
 
     #[tokio::test]
     async fn throttled_handshakes_let_other_tasks_run() {
-        let (lock, steps) = (
-            Arc::new(Mutex::new(())),
-            Arc::new(std::sync::Mutex::new(String::new())),
-        );
+        let lock = Arc::new(Mutex::new(()));
+        let steps = Arc::new(std::sync::Mutex::new(String::new()));
         let step = |name| {
             let steps = steps.clone();
             move || steps.lock().expect("the lock is not poisoned").push(name)
         };
         let mut handshakes = JoinSet::new();
         for _ in 0..10 {
-            let (lock, sign) = (lock.clone(), step('h'));
+            let lock = lock.clone();
+            let sign = step('h');
             handshakes.spawn(async move { throttled(&lock, async { sign() }).await });
         }
         let beat = step('n');

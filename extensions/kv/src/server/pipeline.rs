@@ -135,7 +135,8 @@ impl Pipeline {
                 if !batch.is_empty() || !self.slots.is_empty() {
                     return Err(Request::Query(query, ReplyFormat::Plain));
                 }
-                let (node, level) = (self.node.clone(), self.level.of_node(self.written));
+                let node = self.node.clone();
+                let level = self.level.of_node(self.written);
                 self.batch = ReadBatch::Exclusive(Box::pin(async move {
                     let response = read_range(&node, level, query).await?;
                     Ok((Index::ZERO, range_reply(response).await, Vec::new()))
@@ -206,7 +207,8 @@ impl Pipeline {
         if let ReadBatch::Collecting(queries) = &mut self.batch
             && !queries.is_empty()
         {
-            let (count, queries) = (queries.len(), take(queries));
+            let count = queries.len();
+            let queries = take(queries);
             let level = self.level.of_node(self.written);
             let read = Box::pin(
                 self.node
@@ -290,7 +292,8 @@ impl Pipeline {
             }
             ReadBatch::Reading { count, read } => (count, read),
         };
-        let (count, outcome) = (*count, ready!(read.as_mut().poll(cx)));
+        let count = *count;
+        let outcome = ready!(read.as_mut().poll(cx));
         self.batch = ReadBatch::Collecting(Vec::new());
         match outcome {
             Ok(Ok(replies)) => self.slots.extend(replies.into_iter().map(Slot::Ready)),

@@ -4,7 +4,8 @@
 ///
 /// Takes O(pattern length * text length) for any pattern, because a mismatch backtracks only to the last `*`.
 pub(crate) fn matches(pattern: &[u8], text: &[u8]) -> bool {
-    let (mut rest, mut from) = (pattern, 0);
+    let mut rest = pattern;
+    let mut from = 0;
     let mut last_star: Option<(&[u8], usize)> = None;
     loop {
         if let [b'*', after @ ..] = rest {
@@ -110,7 +111,8 @@ mod tests {
 
     #[test]
     fn matches_many_stars_terminates() {
-        let (pattern, text) = ("a*".repeat(100) + "b", "a".repeat(10_000));
+        let pattern = "a*".repeat(100) + "b";
+        let text = "a".repeat(10_000);
         assert!(!matches(pattern.as_bytes(), text.as_bytes()));
     }
 }

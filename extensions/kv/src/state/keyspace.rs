@@ -223,7 +223,9 @@ mod tests {
     #[test]
     fn page_full_scan_returns_every_key_once() {
         for (count, size) in [(0, 3), (1, 3), (1000, 1), (1000, 7), (1000, 5000)] {
-            let (keys, mut cursor, mut seen) = (filled(count), 0, Vec::new());
+            let keys = filled(count);
+            let mut cursor = 0;
+            let mut seen = Vec::new();
             loop {
                 let (page, next) = keys.page(cursor, size, LogTime::ZERO);
                 seen.extend(page.into_iter().map(|pair| pair.value.version));

@@ -90,7 +90,8 @@ fn read_pair(from: &mut impl Read) -> io::Result<(Bytes, Value)> {
     let expires_at =
         Some(LogTime(read_u64(from)?)).filter(|expires_at| *expires_at != LogTime::ZERO);
     let version = read_u64(from)?;
-    let (key_len, value_len) = (read_u32(from)?, read_u32(from)?);
+    let key_len = read_u32(from)?;
+    let value_len = read_u32(from)?;
     let key = read_bytes(from, key_len)?;
     let bytes = read_bytes(from, value_len)?;
     Ok((

@@ -183,7 +183,8 @@ fn timer_in_idle_store_fires_once_per_delay() {
     for second in 1..=200 {
         test_store.apply_at(0, &format!("SET {second} v EX {second}"));
     }
-    let (mut store, mut fired) = (test_store.store, Vec::new());
+    let mut store = test_store.store;
+    let mut fired = Vec::new();
     while let Some((time, command)) = store.next_timer().filter(|_| fired.len() < 10) {
         store.apply(
             ApplyContext {

@@ -56,7 +56,8 @@ fn replacing_the_leader_does_not_stall_writes() {
 fn wiped_member_is_refused_until_added_again() {
     let mut cluster = Cluster::start();
     let leader = cluster.leader();
-    let (wiped, remaining_member) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let wiped = leader % 3 + 1;
+    let remaining_member = (leader + 1) % 3 + 1;
     cluster
         .query::<String>(remaining_member, &["SET", "k", "v"])
         .unwrap();
@@ -135,7 +136,8 @@ fn remove_voter_needed_for_quorum_requires_force() {
     }
     let mut cluster = Cluster::start_with(&["--election-timeout-ms", "1000"]);
     let leader = cluster.leader();
-    let (killed, needed) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let killed = leader % 3 + 1;
+    let needed = (leader + 1) % 3 + 1;
     cluster.kill(killed);
     let id = needed.to_string();
     let refused = cluster.admin(leader, &["remove", &id]).unwrap_err();

@@ -15,10 +15,8 @@ use crate::processes::{Cluster, MEMBERS, kv};
 #[test]
 fn restore_after_cluster_loss_bootstraps_new_cluster() {
     let directory = Files::new();
-    let (secret, backup) = (
-        directory.write("secret", "secret of the operators"),
-        directory.path("backup"),
-    );
+    let secret = directory.write("secret", "secret of the operators");
+    let backup = directory.path("backup");
     let mut cluster = Cluster::start_with(&[
         "--client-listen",
         "{host}:{client}",

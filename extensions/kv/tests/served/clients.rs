@@ -135,7 +135,8 @@ fn set_with_value_at_request_limit_gets_error_without_disconnect() {
     let mut connection = cluster.connect(1).expect("all members serve");
     let mut query =
         |words: &[&str]| -> RedisResult<String> { command(words).query(&mut connection) };
-    let (key, value) = ("k".repeat(64 << 10), "v".repeat(100_000));
+    let key = "k".repeat(64 << 10);
+    let value = "v".repeat(100_000);
     for key in ["k", &key] {
         let error = query(&["SET", key, &value])
             .expect_err("the command exceeds the limit")

@@ -37,10 +37,12 @@ fn leader_killed_only_in_flight_request_has_unknown_outcome() {
     let mut cluster = Cluster::start();
     let leader = cluster.leader();
     let follower = leader % 3 + 1;
-    let (stop, acknowledged) = (AtomicBool::new(false), AtomicI64::new(0));
+    let stop = AtomicBool::new(false);
+    let acknowledged = AtomicI64::new(0);
     let unknown = scope(|threads| {
         let mut connection = cluster.connect(follower).expect("a follower serves");
-        let (stop, acknowledged) = (&stop, &acknowledged);
+        let stop = &stop;
+        let acknowledged = &acknowledged;
         let writer = threads.spawn(move || {
             let mut unknown = 0_i64;
             while !stop.load(Ordering::Relaxed) {

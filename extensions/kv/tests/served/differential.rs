@@ -76,7 +76,8 @@ impl RawConnection {
         self.0
             .write_all(bytes)
             .expect("the server accepts the bytes");
-        let (mut reply, mut chunk) = (Vec::new(), [0; 4096]);
+        let mut reply = Vec::new();
+        let mut chunk = [0; 4096];
         while !is_whole(&reply) {
             let count = self.0.read(&mut chunk).expect("the server replies in time");
             assert!(count > 0, "closed after {}", reply.escape_ascii());
@@ -179,14 +180,16 @@ fn random_pipelines_reply_as_in_redis() {
     let cluster = Cluster::start();
     let mut redis = RawConnection::connect(redis_server.port);
     let mut members = MEMBERS.map(|id| RawConnection::connect(cluster.port(id, "redis")));
-    let (mut random, start) = (Random::new(7), Instant::now());
+    let mut random = Random::new(7);
+    let start = Instant::now();
     for round in 0..60 {
         let lines: Vec<String> = (0..=random.below(200))
             .map(|_| command(&mut random))
             .collect();
         let bytes: Vec<u8> = lines.iter().flat_map(|line| encode(&words(line))).collect();
         let ours = members[round % MEMBERS.len()].exchange(&bytes);
-        let (expected, elapsed) = (redis.exchange(&bytes), start.elapsed());
+        let expected = redis.exchange(&bytes);
+        let elapsed = start.elapsed();
         assert_eq!(
             round_ttls(ours, elapsed),
             round_ttls(expected, elapsed),
@@ -324,7 +327,8 @@ fn authentication_replies_as_in_redis() {
         &["AUTH", "default", "open sesame"],
     ] {
         let bytes = encode(words);
-        let (ours, redis) = (ours.query(&bytes), redis.query(&bytes));
+        let ours = ours.query(&bytes);
+        let redis = redis.query(&bytes);
         match words[0] {
             "ADMIN" => assert_eq!(ours, "-NOAUTH Authentication required.\\r\\n"),
             _ => assert_eq!(ours, redis, "{words:?}"),
@@ -379,7 +383,8 @@ fn resp3_replies_as_in_redis() {
         "CLIENT GETNAME",
     ] {
         let bytes = encode(&words(line));
-        let (ours, redis) = (ours.exchange(&bytes), redis.exchange(&bytes));
+        let ours = ours.exchange(&bytes);
+        let redis = redis.exchange(&bytes);
         if line.ends_with("SETNAME a") {
             assert!(ours.starts_with("%7\\r\\n$6\\r\\nserver\\r\\n"), "{ours}");
             assert!(redis.starts_with("%7\\r\\n$6\\r\\nserver\\r\\n"), "{redis}");

@@ -18,7 +18,8 @@ fn can_change_members(test: &str) -> bool {
 
 #[test]
 fn discovery_bootstraps_follows_move_and_replaces_dead_member() {
-    let (mut machines, options) = (Machines::new(), &["--replace-after", "10"]);
+    let mut machines = Machines::new();
+    let options = &["--replace-after", "10"];
     machines.start_three(options);
     if !selected::capabilities().membership_change {
         return;
@@ -99,7 +100,8 @@ fn waiting_machine_with_ipv6_seeds_and_ipv4_listener_names_remedy() {
 #[test]
 fn http_on_port_of_listen_fails_with_address_and_options() {
     let machines = Machines::new();
-    let (address, peer) = (machines.address(0, "peer"), machines.address(1, "peer"));
+    let address = machines.address(0, "peer");
+    let peer = machines.address(1, "peer");
     let mut command = kv();
     command
         .args([

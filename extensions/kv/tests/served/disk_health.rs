@@ -75,7 +75,8 @@ impl Cluster {
 
     /// Makes the snapshots of member `id` fail until the returned function is called. Permissions would not stop root.
     fn block_snapshots(&self, id: u64) -> impl FnOnce() + use<> {
-        let (directory, moved) = (self.data(id).join("snapshots"), self.data(id).join("moved"));
+        let directory = self.data(id).join("snapshots");
+        let moved = self.data(id).join("moved");
         fs::rename(&directory, &moved).unwrap();
         fs::write(&directory, "").unwrap();
         move || {
@@ -107,7 +108,8 @@ fn damage(file: &Path) {
 
 /// Overwrites a byte of the value `number` in `file`, in place.
 fn damage_value(file: &Path, number: usize) {
-    let (bytes, value) = (fs::read(file).unwrap(), value(number));
+    let bytes = fs::read(file).unwrap();
+    let value = value(number);
     let offset = bytes
         .windows(value.len())
         .position(|window| window == value.as_bytes());
@@ -145,7 +147,8 @@ fn damaged_segment_of_running_member_is_compacted() {
     let unblock = cluster.block_snapshots(1);
     let file = cluster.data(1).join(FIRST_SEGMENT);
     damage(&file);
-    let (damaged, failed) = (".wal is damaged at byte ", "cannot take a snapshot");
+    let damaged = ".wal is damaged at byte ";
+    let failed = "cannot take a snapshot";
     cluster.wait_for_problem(2, "data_damaged", damaged);
     cluster.wait_for_problem(2, "snapshot_failed", failed);
     unblock();
@@ -288,7 +291,8 @@ fn low_and_full_disk_are_problems_until_space_returns() {
     });
     assert_eq!(bytes("quorate_disk_capacity_bytes"), 200 * MIB);
 
-    let (path, chunk) = (disk.0.join("ballast"), vec![1; MIB as usize]);
+    let path = disk.0.join("ballast");
+    let chunk = vec![1; MIB as usize];
     let mut ballast = fs::File::create(&path).unwrap();
     (0..120).for_each(|_| ballast.write_all(&chunk).unwrap());
     cluster.wait_for_problem(2, "disk_low", "its disk has only");

@@ -11,7 +11,8 @@ use tests::wait::eventually_blocking;
 
 /// Returns an unstarted cluster with the additional `options`, whose members present the certificate for 127.0.0.1 to clients.
 fn encrypting(directory: &Files, options: &[&str]) -> Cluster {
-    let (certificate, key) = (directory.path("host.pem"), directory.path("host-key.pem"));
+    let certificate = directory.path("host.pem");
+    let key = directory.path("host-key.pem");
     Cluster::unstarted(
         &[
             options,
@@ -28,7 +29,8 @@ fn redis_clients_connect_with_tls() {
     }
     let directory = Files::new().with_new_certificates();
     let [port] = free_ports();
-    let (address, port) = (format!("127.0.0.1:{port}"), port.to_string());
+    let address = format!("127.0.0.1:{port}");
+    let port = port.to_string();
     let mut cluster = encrypting(
         &directory,
         &["--requirepass", "sesame", "--tls-listen", &address],
@@ -91,10 +93,8 @@ fn browsers_connect_with_tls() {
     let mut cluster = encrypting(&directory, &["--https", &address]);
     cluster.start_member(1);
     let get = |scheme: &str| {
-        let (url, authority) = (
-            format!("{scheme}://{address}/health"),
-            directory.path("ca.pem"),
-        );
+        let url = format!("{scheme}://{address}/health");
+        let authority = directory.path("ca.pem");
         output_of(Command::new("curl").args([
             "-sS",
             "--noproxy",

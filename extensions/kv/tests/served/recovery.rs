@@ -124,7 +124,8 @@ fn recovery_by_quorate_equals_recovery_by_kv() {
     assert_eq!(shown, recover(&survivor, &[]).unwrap());
     let store = shown.rsplit(' ').next().unwrap();
     for id in MEMBERS {
-        let (data, id) = (cluster.data(id), id.to_string());
+        let data = cluster.data(id);
+        let id = id.to_string();
         drop(fs::remove_dir_all(&data));
         let new = [
             "--new-cluster",

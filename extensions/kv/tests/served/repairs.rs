@@ -55,7 +55,8 @@ fn accept_moved_lets_member_start_on_copy() {
     let mut cluster = Cluster::start();
     cluster.set(1, "k", "v");
     cluster.terminate(1);
-    let (data, original) = (cluster.data(1), cluster.data(1).with_file_name("original"));
+    let data = cluster.data(1);
+    let original = cluster.data(1).with_file_name("original");
     assert!(
         log(&["accept-moved"], &data)
             .unwrap()
@@ -128,7 +129,8 @@ fn quarantine_lets_damaged_member_rejoin() {
 fn truncate_after_confirmation_saves_data_before_damage() {
     let mut cluster = cluster_with_damaged_member();
     cluster.kill_all();
-    let (data, survivor) = (cluster.data(1), cluster.data(1).with_file_name("survivor"));
+    let data = cluster.data(1);
+    let survivor = cluster.data(1).with_file_name("survivor");
     fs::rename(&data, &survivor).unwrap();
     let shown = log(&["truncate"], &survivor).unwrap();
     let store = shown.rsplit(' ').next().unwrap();
@@ -172,7 +174,8 @@ fn member_with_damaged_log_rejoins_automatically() {
     }
     let mut cluster = Cluster::start_with(&["--rejoin-if-damaged"]);
     let leader = cluster.leader();
-    let (damaged, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let damaged = leader % 3 + 1;
+    let other = (leader + 1) % 3 + 1;
     cluster
         .query::<String>(damaged, &["SET", "k", VALUE])
         .unwrap();

@@ -129,10 +129,8 @@ fn redis_benchmark_on_each_node_has_no_errors() {
                 .args(["-c", "64", "-n", "5000", "-d", "256", "--csv"])
                 .output()
                 .expect("the process runs");
-            let (output, errors) = (
-                String::from_utf8_lossy(&run.stdout),
-                String::from_utf8_lossy(&run.stderr),
-            );
+            let output = String::from_utf8_lossy(&run.stdout);
+            let errors = String::from_utf8_lossy(&run.stderr);
             assert!(
                 run.status.success(),
                 "port {port}, pipeline {pipeline}: {output}{errors}"

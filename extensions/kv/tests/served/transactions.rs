@@ -158,10 +158,8 @@ fn transactions_and_scan_reply_as_in_redis() {
         }
         let connection_number = usize::from(connection_number == "2");
         let bytes = encode(&words(line));
-        let (ours, redis) = (
-            ours[connection_number].query(&bytes),
-            redis[connection_number].query(&bytes),
-        );
+        let ours = ours[connection_number].query(&bytes);
+        let redis = redis[connection_number].query(&bytes);
         assert_eq!(ours, redis, "line {number}: {line}");
     }
     // In a pipeline, the commands behind WATCH must wait for it.
@@ -188,8 +186,10 @@ const ROUNDS: u64 = 40;
 
 /// Moves `id` from `x` to `y` in [`ROUNDS`] transactions. Each transaction also increments a counter, which resolves an unknown outcome.
 fn transfer_rounds(connection: &mut Connection, id: u64) {
-    let (counter, is_leaderless) = (format!("rounds-{id}"), !selected::capabilities().leader);
-    let (mut acknowledged, mut unknown) = (0, 0);
+    let counter = format!("rounds-{id}");
+    let is_leaderless = !selected::capabilities().leader;
+    let mut acknowledged = 0;
+    let mut unknown = 0;
     loop {
         command(&["WATCH", "x", "y"])
             .exec(connection)
@@ -256,7 +256,9 @@ fn scan_across_members_returns_every_key_once() {
     }
     fill.exec(&mut cluster.connect(1).expect("all members serve"))
         .expect("a healthy cluster");
-    let (mut cursor, mut seen, mut number) = (String::from("0"), Vec::new(), 0);
+    let mut cursor = String::from("0");
+    let mut seen = Vec::new();
+    let mut number = 0;
     loop {
         let member = MEMBERS[number % MEMBERS.len()];
         let page = cluster.query(member, &["SCAN", &cursor, "COUNT", "37"]);

@@ -27,12 +27,11 @@ pub(crate) async fn measure<T>(name: &str, phase: impl Future<Output = Result<T>
         }
         peak
     });
-    let (start, processor_before) = (Instant::now(), processor_time());
+    let start = Instant::now();
+    let processor_before = processor_time();
     let output = phase.await;
-    let (elapsed, processor) = (
-        start.elapsed(),
-        processor_time().saturating_sub(processor_before),
-    );
+    let elapsed = start.elapsed();
+    let processor = processor_time().saturating_sub(processor_before);
     is_over.store(true, Ordering::Relaxed);
     let peak = sampler.join().map_err(|_| "the sampler panicked")?;
     println!(

@@ -23,7 +23,8 @@ pub(crate) async fn delayed(target: SocketAddr, delay: Duration) -> io::Result<S
                 continue;
             };
             let _ = (client.set_nodelay(true), server.set_nodelay(true));
-            let (client, server) = (client.into_split(), server.into_split());
+            let client = client.into_split();
+            let server = server.into_split();
             forward(client.0, server.1, delay);
             forward(server.0, client.1, delay);
         }

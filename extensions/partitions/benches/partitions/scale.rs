@@ -44,7 +44,8 @@ pub(crate) async fn run(
         log_segments,
     }: Options,
 ) -> Result {
-    let (directory, batches) = (tempfile::tempdir()?, batches_per_partition(mib, count));
+    let directory = tempfile::tempdir()?;
+    let batches = batches_per_partition(mib, count);
     let rows = batches * BATCH_ROWS;
     let cuts: Vec<Key> = (0..count)
         .map(|partition| key(partition * rows))
@@ -66,7 +67,8 @@ pub(crate) async fn run(
     let hosts = measure("restart", restart).await?;
     measure("idle", idle()).await?;
 
-    let (client, group) = (&hosts[0].1, quorate_partitions::Map::FIRST_GROUP);
+    let client = &hosts[0].1;
+    let group = quorate_partitions::Map::FIRST_GROUP;
     measure("move", async {
         Ok(client.move_replica(group, 1, 2).await?)
     })
@@ -78,7 +80,8 @@ pub(crate) async fn run(
 
 /// Starts both hosts, and waits until the map shows all partitions as serving.
 async fn start(directory: &Path, cuts: &[Key], log_segments: u64) -> Result<Running> {
-    let (network, mut hosts) = (LocalNetwork::new(), Running::new());
+    let network = LocalNetwork::new();
+    let mut hosts = Running::new();
     for id in 1..=2_u64 {
         let config = FileLogConfig::default().shared_segments_max(log_segments);
         let logs = SharedFileLog::open_with_config(directory.join(format!("{id}/logs")), config)?;

@@ -32,7 +32,8 @@ pub(crate) struct Options {
 
 pub(crate) async fn run(options: Options) -> Result {
     let directory = tempfile::tempdir()?;
-    let (mut listeners, mut addresses) = (Vec::new(), Vec::new());
+    let mut listeners = Vec::new();
+    let mut addresses = Vec::new();
     for id in 1..=3_u64 {
         let listener = Tcp::listen("127.0.0.1:0").await?;
         let delay = Duration::from_millis(options.round_trip_ms) / 2;
@@ -80,7 +81,8 @@ async fn split<S: Store>(builders: Vec<PartitionsBuilder<S, (), Raft>>, mib: u64
         .into_iter()
         .map(start)
         .collect::<std::result::Result<Vec<_>, _>>()?;
-    let (client, batches) = (&all[0], batches_per_partition(mib, 1));
+    let client = &all[0];
+    let batches = batches_per_partition(mib, 1);
     client.ready().await?;
     measure("load", load(client, 0..batches)).await?;
     // Lets the snapshots of the load finish.
@@ -89,7 +91,8 @@ async fn split<S: Store>(builders: Vec<PartitionsBuilder<S, (), Raft>>, mib: u64
         Ok(())
     })
     .await?;
-    let (rows, is_over) = (batches * BATCH_ROWS, AtomicBool::new(false));
+    let rows = batches * BATCH_ROWS;
+    let is_over = AtomicBool::new(false);
     let split = async {
         let outcome = client.split(key(rows / 2)).await;
         is_over.store(true, Ordering::Relaxed);

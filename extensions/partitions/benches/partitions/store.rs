@@ -222,7 +222,9 @@ impl DiskPartition for InRedb {
     }
 
     fn copy_range(&self, range: &KeyRange, bytes_max: usize) -> Result<Option<Page<Command>>> {
-        let (table, mut rows, mut bytes) = (self.0.begin_read()?.open_table(ROWS)?, Vec::new(), 0);
+        let table = self.0.begin_read()?.open_table(ROWS)?;
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         for row in table.range(range.as_bounds())? {
             let (key, value) = row?;
             if bytes >= bytes_max {

@@ -282,7 +282,8 @@ impl<R: AsyncRead + Unpin> Reader<R> {
     /// # Errors
     /// As for [`open`](Self::open).
     pub async fn next(&mut self) -> Result<Option<(u64, Record)>, BackupError> {
-        let (start, number) = (self.from.offset(), self.progress.records);
+        let start = self.from.offset();
+        let number = self.progress.records;
         let len = bytes::Buf::get_u32_le(&mut self.from.section(size_of::<u32>()).await?);
         let record = decode_section(&mut self.from, len as usize).await?;
         self.progress.advance(&record).ok_or(BackupError::Damaged {

@@ -53,7 +53,9 @@ impl PartitionsAdmin {
                 "the partitions hold a table, whose backup needs one timestamp; use `Table::backup`",
             ));
         }
-        let (mut writer, mut last, mut exports) = (Writer::begin(to, header).await?, None, 0);
+        let mut writer = Writer::begin(to, header).await?;
+        let mut last = None;
+        let mut exports = 0;
         while let Some(export) = self
             .call::<Option<Export>>(AdminRequest::BeginExport {
                 after: last.clone(),

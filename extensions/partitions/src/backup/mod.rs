@@ -94,7 +94,8 @@ impl fmt::Display for Summary {
             Some(keys) => writeln!(f, "a table, consistent at one timestamp; keys: {keys}")?,
             None => writeln!(f, "partitions of {service}, each consistent separately")?,
         }
-        let (partitions, data) = (self.spans.len(), byte_size(self.data_bytes));
+        let partitions = self.spans.len();
+        let data = byte_size(self.data_bytes);
         write!(
             f,
             "partitions: {partitions}; data: {data}; checksum: {checksum:08x}"

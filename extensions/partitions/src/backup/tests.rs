@@ -33,10 +33,8 @@ fn range(start: &str, end: Option<&str>) -> Span {
 }
 
 fn image(span: Span, chunks: &[&[u8]]) -> Vec<Record> {
-    let (bytes, checksum) = (
-        chunks.concat().len() as u64,
-        crc32c::crc32c(&chunks.concat()),
-    );
+    let bytes = chunks.concat().len() as u64;
+    let checksum = crc32c::crc32c(&chunks.concat());
     let image = Image {
         span,
         version: 1,
@@ -69,7 +67,8 @@ fn write(header: Header, records: &[Record]) -> Result<(Vec<u8>, Summary), Error
 
 fn read(bytes: &[u8]) -> Result<(Vec<Record>, Summary), BackupError> {
     block_on(async {
-        let (mut reader, mut records) = (Reader::open(bytes).await?, Vec::new());
+        let mut reader = Reader::open(bytes).await?;
+        let mut records = Vec::new();
         while let Some((_, record)) = reader.next().await? {
             records.push(record);
         }
@@ -79,11 +78,11 @@ fn read(bytes: &[u8]) -> Result<(Vec<Record>, Summary), BackupError> {
 
 /// Encodes sections with correct checksums, without the writer's validation.
 fn forge(version: u32, header: &Header, records: impl IntoIterator<Item = Vec<u8>>) -> Vec<u8> {
-    let (header, length) = (postcard::to_stdvec(header).unwrap(), |of: &[u8]| {
-        (of.len() as u32).to_le_bytes().to_vec()
-    });
+    let header = postcard::to_stdvec(header).unwrap();
+    let length = |of: &[u8]| (of.len() as u32).to_le_bytes().to_vec();
     let preamble = [&b"QRMPART\n"[..], &version.to_le_bytes(), &length(&header)].concat();
-    let (mut bytes, mut crc) = (Vec::new(), 0);
+    let mut bytes = Vec::new();
+    let mut crc = 0;
     for section in [preamble, header]
         .into_iter()
         .chain(records.into_iter().flat_map(|it| [length(&it), it]))

@@ -60,7 +60,8 @@ impl<S: Partition> Partitions<S> {
     /// does not respond within [`request_deadline`](crate::PartitionsConfig#structfield.request_deadline): the upper half would have fewer
     /// voters than before. Other errors as for [`run`](Self::run).
     pub async fn split(&self, at: impl Into<Key>) -> Result<(), Error> {
-        let (context, at) = (self.context(), at.into());
+        let context = self.context();
+        let at = at.into();
         let initial_members = self.initial_members_of_split(&at).await?;
         context
             .change(Change::Split {
@@ -126,10 +127,8 @@ impl<S: Partition> Partitions<S> {
     ) -> Result<(), Error> {
         let address = self.context().rpc.check_address(address.as_ref())?;
         // The addresses of the initial hosts are not in the map, but in the membership of the map's group.
-        let (host, members) = (
-            host.into(),
-            self.context().map_replica().status().membership,
-        );
+        let host = host.into();
+        let members = self.context().map_replica().status().membership;
         if let Some(other) = members
             .members()
             .find(|other| *other != host && members.address(*other) == Some(&address))

@@ -66,7 +66,8 @@ impl<S: Partition> Partitions<S> {
         group: impl Into<GroupId>,
         to: impl Into<NodeId>,
     ) -> Result<(), Error> {
-        let (group, to) = (group.into(), to.into());
+        let group = group.into();
+        let to = to.into();
         if !self.known_map().await?.hosts().any(|host| host == to) {
             return Err(Error::refused(format!(
                 "there is no host {to}; choose a host of group {group}"

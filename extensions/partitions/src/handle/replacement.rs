@@ -26,7 +26,8 @@ impl<S: Partition> Partitions<S> {
     /// # Errors
     /// [`Error::Unfinished`] after [`change_deadline`](crate::PartitionsConfig#structfield.change_deadline), with the group that is behind.
     pub async fn caught_up(&self) -> Result<(), Error> {
-        let (context, mut done) = (self.context(), BTreeSet::new());
+        let context = self.context();
+        let mut done = BTreeSet::new();
         let mut attempts = context.attempts(RetrySafety::ReadOnly);
         loop {
             let outcome = self.check_replicas(&mut done).await;
@@ -50,11 +51,11 @@ impl<S: Partition> Partitions<S> {
         new: impl Into<NodeId>,
         address: impl AsRef<str>,
     ) -> Result<(), Error> {
-        let (context, old, new) = (self.context(), old.into(), new.into());
-        let (address, map) = (
-            context.rpc.check_address(address.as_ref())?,
-            self.current_map().await?,
-        );
+        let context = self.context();
+        let old = old.into();
+        let new = new.into();
+        let address = context.rpc.check_address(address.as_ref())?;
+        let map = self.current_map().await?;
         if old == new {
             return Err(Error::refused(format!(
                 "start host {old} on its empty disk; its groups add it again automatically"
@@ -150,7 +151,8 @@ impl<S: Partition> Partitions<S> {
 
     /// Checks this host's replicas that are not `done` yet, and adds those that have caught up.
     async fn check_replicas(&self, done: &mut BTreeSet<GroupId>) -> Result<(), Error> {
-        let (context, map) = (self.context(), self.current_map().await?);
+        let context = self.context();
+        let map = self.current_map().await?;
         if !context.is_synced() {
             return Err(Error::unavailable("this host has not synced the map yet"));
         }
@@ -173,8 +175,8 @@ impl<S: Partition> Partitions<S> {
             };
             (group, outcome)
         };
-        let (mut checks, mut result) =
-            (iter(groups).map(check).buffer_unordered(CHECKS_MAX), Ok(()));
+        let mut checks = iter(groups).map(check).buffer_unordered(CHECKS_MAX);
+        let mut result = Ok(());
         while let Some((group, outcome)) = checks.next().await {
             match outcome {
                 Ok(()) => _ = done.insert(group),

@@ -231,7 +231,8 @@ impl Map {
         if self.hosts.len() >= Membership::MEMBERS_MAX
             || address.len() > Membership::ADDRESS_BYTES_MAX
         {
-            let (hosts, bytes) = (Membership::MEMBERS_MAX, Membership::ADDRESS_BYTES_MAX);
+            let hosts = Membership::MEMBERS_MAX;
+            let bytes = Membership::ADDRESS_BYTES_MAX;
             return Err(Error::refused(format!(
                 "the limits are {hosts} hosts and addresses of {bytes} bytes"
             )));
@@ -338,7 +339,8 @@ impl Map {
             return Ok(false);
         }
         if at.0.len() > Self::CUT_BYTES_MAX || self.groups.len() > Self::PARTITIONS_MAX {
-            let (partitions, bytes) = (Self::PARTITIONS_MAX, Self::CUT_BYTES_MAX);
+            let partitions = Self::PARTITIONS_MAX;
+            let bytes = Self::CUT_BYTES_MAX;
             let reason = format!(
                 "the limits are {partitions} partitions and boundary keys of {bytes} bytes"
             );

@@ -28,7 +28,8 @@ pub(crate) struct Layout {
 impl Layout {
     pub(crate) fn check(&self) -> Result<(), OptionError> {
         let reject = |option, problem: String| Err(OptionError::new(option, problem));
-        let (hosts, copies) = (self.hosts.len(), self.copies);
+        let hosts = self.hosts.len();
+        let copies = self.copies;
         if !(1..=Membership::MEMBERS_MAX).contains(&hosts) || !self.hosts.is_sorted_by(|a, b| a < b)
         {
             return reject(

@@ -192,7 +192,8 @@ impl Map {
         holders: &BTreeMap<GroupId, Vec<NodeId>>,
         members: &Membership,
     ) -> Result<Self, Error> {
-        let (mut map, epoch) = (self.clone(), Self::first_epoch_of(self.generation() + 1));
+        let mut map = self.clone();
+        let epoch = Self::first_epoch_of(self.generation() + 1);
         map.epoch = epoch;
         for (host, entry) in &mut map.hosts {
             members

@@ -159,9 +159,11 @@ fn violation(
 }
 
 fn random_run(seed: u64) -> Result<Map, String> {
-    let (mut map, mut prng) = (serving(Scheme::Range(Vec::new()), 4, 3), Prng(seed));
+    let mut map = serving(Scheme::Range(Vec::new()), 4, 3);
+    let mut prng = Prng(seed);
     for _ in 0..300 {
-        let (old, change) = (map.clone(), any_change(&map, &mut prng));
+        let old = map.clone();
+        let change = any_change(&map, &mut prng);
         let outcome = map.apply(change.clone());
         if let Some(violation) = violation(&old, &map, &change, &outcome) {
             return Err(format!("seed {seed}: {violation}: {change:?} on\n{old}"));
@@ -277,7 +279,8 @@ fn display_plan_and_map_match_expected_text() {
 
 #[test]
 fn apply_invalid_change_fails_with_remedy() {
-    let (ranges, group) = (serving(Scheme::Range(Vec::new()), 3, 3), Map::FIRST_GROUP);
+    let ranges = serving(Scheme::Range(Vec::new()), 3, 3);
+    let group = Map::FIRST_GROUP;
     let split = |at: Vec<u8>, initial_members| Change::Split {
         at: at.into(),
         initial_members: hosts(initial_members),

@@ -27,8 +27,10 @@ const ACTIONS_SHOWN_MAX: usize = 16;
 
 /// Runs a round in each interval in which this host leads the map, and at the end of a recovery.
 pub(crate) async fn run(router: Arc<Router>) {
-    let (context, config) = (&*router.context, &router.context.config.planner);
-    let (mut driver, mut round_at) = (None, context.after(config.interval));
+    let context = &*router.context;
+    let config = &router.context.config.planner;
+    let mut driver = None;
+    let mut round_at = context.after(config.interval);
     loop {
         if has_recovery_ended(context, round_at).await {
             // The last report describes groups that the recovery has replaced.
@@ -74,7 +76,8 @@ struct Driver {
 
 impl Driver {
     async fn run_round(&mut self, router: &Router) {
-        let (context, config) = (&*router.context, &router.context.config.planner);
+        let context = &*router.context;
+        let config = &router.context.config.planner;
         let Ok((map, report)) = collect(router, config.needs_sizes()).await else {
             return;
         };
@@ -126,12 +129,10 @@ impl Driver {
     }
 
     fn record(&mut self, action: Action, outcome: Result<(), Error>) {
-        let (
-            host,
-            Self {
-                history, status, ..
-            },
-        ) = (self.status.host.0, self);
+        let host = self.status.host.0;
+        let Self {
+            history, status, ..
+        } = self;
         if let Action::Transfer(transfer) = action {
             history.record_transfer(transfer);
         }
@@ -180,7 +181,8 @@ async fn execute(router: &Router, map: &Map, report: &Report, action: Action) ->
             let at = at
                 .filter(|at| range.is_some_and(|range| range.cut(at).is_some()))
                 .ok_or_else(no_key)?;
-            let (latest, placement) = (context.latest.get(), map.placement(group));
+            let latest = context.latest.get();
+            let placement = map.placement(group);
             if latest.placement(group) != placement
                 || latest.partition_in(group) != map.partition_in(group)
             {

@@ -97,7 +97,8 @@ impl Balancer<'_> {
 
     /// Returns the follower that should lead `group` instead of `from`, if any.
     fn successor(&mut self, group: &GroupReport, from: NodeId) -> Option<NodeId> {
-        let (cluster, history) = (self.cluster, self.history);
+        let cluster = self.cluster;
+        let history = self.history;
         if !cluster.is_idle(group.id) || self.decisions.has_action_for(group.id) {
             return None;
         }

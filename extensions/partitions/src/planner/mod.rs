@@ -37,7 +37,8 @@ use crate::report::{HostState, Report};
 
 /// Returns the actions of one round. `report` describes `map`, and `history` has observed `report`.
 fn decide(map: &Map, report: &Report, history: &History, config: &PlannerConfig) -> Decisions {
-    let (cluster, mut decisions) = (Cluster::new(map, report), Decisions::default());
+    let cluster = Cluster::new(map, report);
+    let mut decisions = Decisions::default();
     if map.is_recovering() {
         decisions.wait(Wait::Recovery);
         return decisions;

@@ -38,7 +38,8 @@ impl Plan {
     }
 
     fn for_cluster(cluster: &Cluster) -> Self {
-        let (map, mut decisions) = (cluster.map, Decisions::default());
+        let map = cluster.map;
+        let mut decisions = Decisions::default();
         let excluded = map
             .hosts()
             .find(|it| !map.is_draining(*it) && cluster.state(*it) == HostState::Unreachable);

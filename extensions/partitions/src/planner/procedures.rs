@@ -18,7 +18,8 @@ impl Procedure for TakeLeadership {
     type Output = ();
 
     async fn serve(self, router: &Router) -> Result<(), Error> {
-        let (context, Self(group)) = (&*router.context, self);
+        let context = &*router.context;
+        let Self(group) = self;
         if context.leads(group) {
             return Ok(());
         }
@@ -61,7 +62,8 @@ impl Procedure for ChooseSplitKey {
     type Output = Option<Key>;
 
     async fn serve(self, router: &Router) -> Result<Option<Key>, Error> {
-        let (context, Self(group)) = (&*router.context, self);
+        let context = &*router.context;
+        let Self(group) = self;
         let replica = context
             .replica(group)
             .ok_or_else(|| no_replica(context.id, group))?;

@@ -162,7 +162,8 @@ impl Reconciler {
     pub(crate) async fn run(mut self) -> Result<(), Error> {
         let context = self.router.context.clone();
         let mut map = context.known_map(Time::MAX).await?;
-        let (mut audit_at, mut is_outdated) = (context.after(AUDIT_EVERY), true);
+        let mut audit_at = context.after(AUDIT_EVERY);
+        let mut is_outdated = true;
         loop {
             let is_audit = context.clock.now() >= audit_at;
             if is_audit {

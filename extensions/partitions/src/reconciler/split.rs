@@ -32,7 +32,8 @@ const LOCAL: ReadLevel = ReadLevel::AtLeast(Index::ZERO);
 
 /// Runs the remaining steps of the split of `group`.
 pub(super) async fn run(router: &Router, group: GroupId) -> Result<(), Error> {
-    let (context, map) = (&*router.context, router.context.latest.get());
+    let context = &*router.context;
+    let map = router.context.latest.get();
     let Some(partition) = map.partition_in(group) else {
         return Ok(());
     };
@@ -195,7 +196,9 @@ type Delivery = (Step, Progress);
 impl Transfer<'_> {
     /// Sends the responses, and then the keys. Returns `Ok` only once the new group has opened.
     async fn run(&self) -> Result<(), TransferError> {
-        let (source, span, chunk_bytes) = (self.source, self.span.clone(), self.chunk_bytes());
+        let source = self.source;
+        let span = self.span.clone();
+        let chunk_bytes = self.chunk_bytes();
         let contents = self
             .replica
             .read_at(LOCAL, move |shard| {
@@ -318,7 +321,9 @@ impl Transfer<'_> {
         range: KeyRange,
         version: u32,
     ) -> Result<(Vec<Delivery>, Option<Key>), TransferError> {
-        let (source, chunk_bytes, start) = (self.source, self.chunk_bytes(), range.start.clone());
+        let source = self.source;
+        let chunk_bytes = self.chunk_bytes();
+        let start = range.start.clone();
         let read = move |shard: &dyn AnyShard| shard.page(source, range, chunk_bytes);
         let page = self.replica.read_at(LOCAL, read).await?;
         let page = page.map_err(|error| match error {
@@ -335,7 +340,8 @@ impl Transfer<'_> {
         );
         let manifest = Manifest::of(self.span.clone(), version, &chunks);
         let deliveries = with_offsets(chunks).map(|(offset, bytes, end)| {
-            let (manifest, accepted) = (manifest.clone(), Progress::WantsPage(start.clone(), end));
+            let manifest = manifest.clone();
+            let accepted = Progress::WantsPage(start.clone(), end);
             (
                 Step::TakePage {
                     start: start.clone(),

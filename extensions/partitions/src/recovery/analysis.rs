@@ -118,7 +118,8 @@ impl<'a> Holdings<'a> {
                 .range::<Key, _>((Bound::Excluded(&range.start), Bound::Unbounded));
             cuts.extend(above_start.take_while(|cut| range.contains(cut.as_ref())));
         }
-        let (mut spans, mut rest) = (Vec::new(), old.span.clone());
+        let mut spans = Vec::new();
+        let mut rest = old.span.clone();
         for cut in cuts {
             let Some((lower, upper)) = rest.cut(cut) else {
                 continue;
@@ -248,7 +249,8 @@ pub(super) fn plan(
     survey: &Survey,
     lost: &[NodeId],
 ) -> Result<RecoveryPlan, Error> {
-    let (is_unfinished, mut draft) = (map.is_recovering(), first_map.unwrap_or(map).clone());
+    let is_unfinished = map.is_recovering();
+    let mut draft = first_map.unwrap_or(map).clone();
     let recovery = first_map.map(|_| MapRecovery { epoch: map.epoch() });
     let mut plan = RecoveryPlan {
         lost: lost.to_vec(),

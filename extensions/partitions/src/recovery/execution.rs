@@ -196,7 +196,8 @@ impl Recovery<'_> {
 
     /// Takes the next step towards opening `partition`.
     async fn fill(&self, holdings: &Holdings<'_>, partition: &MapEntry) -> Result<(), Error> {
-        let (context, MapEntry { span, group, .. }) = (&*self.router.context, partition);
+        let context = &*self.router.context;
+        let MapEntry { span, group, .. } = partition;
         if context.latest.get().stage(*group) != Some(Stage::Opening) {
             return Err(Error::unavailable(format!(
                 "group {group} is being bootstrapped"

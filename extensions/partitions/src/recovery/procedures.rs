@@ -112,7 +112,9 @@ impl Procedure for DescribeReplicas {
         groups.sort_unstable();
         groups.dedup();
         let next = groups.get(PAGE_REPLICAS_MAX).copied();
-        let (map, failures, is_linearizable) = (&*map, &failures, self.is_linearizable);
+        let map = &*map;
+        let failures = &failures;
+        let is_linearizable = self.is_linearizable;
         let describe = |group| async move {
             let description = match context.replica(group) {
                 Some(replica) => describe_shard(context, map, &replica, is_linearizable).await,
@@ -129,7 +131,8 @@ impl Procedure for DescribeReplicas {
 async fn describe_log<M: StateMachine>(
     replica: &Node<M>,
 ) -> Result<ReplicaState, consensus_api::Error> {
-    let (position, members) = (replica.log_position().await?, replica.status().membership);
+    let position = replica.log_position().await?;
+    let members = replica.status().membership;
     let with_stores = |members: &Membership, voters: &[NodeId]| {
         voters
             .iter()
@@ -172,11 +175,10 @@ async fn describe_shard(
     replica: &ShardHandle,
     is_linearizable: bool,
 ) -> Result<ReplicaState, consensus_api::Error> {
-    let (state, group) = (describe_log(replica).await?, replica.group());
-    let (is_frozen, confirms) = (
-        map.stage(group) == Some(Stage::Frozen),
-        is_linearizable && context.leads(group),
-    );
+    let state = describe_log(replica).await?;
+    let group = replica.group();
+    let is_frozen = map.stage(group) == Some(Stage::Frozen);
+    let confirms = is_linearizable && context.leads(group);
     let level = if confirms {
         ReadLevel::Linearizable
     } else {
@@ -202,7 +204,8 @@ impl Procedure for BootstrapMap {
     type Output = ();
 
     async fn serve(self, router: &Router) -> Result<(), Error> {
-        let (context, generation) = (&*router.context, self.0.generation());
+        let context = &*router.context;
+        let generation = self.0.generation();
         if generation > Map::GENERATIONS_MAX {
             return Err(Error::refused(
                 "the map was recovered too often; restore a backup onto a new cluster",
@@ -235,7 +238,8 @@ impl Procedure for CopyKeys {
     type Output = ();
 
     async fn serve(self, router: &Router) -> Result<(), Error> {
-        let (context, Self { from, span, to }) = (&*router.context, self);
+        let context = &*router.context;
+        let Self { from, span, to } = self;
         let gone = || {
             Error::unavailable(format!(
                 "host {} has no replica of group {from}",

@@ -125,7 +125,8 @@ impl Survey {
         let context = &*router.context;
         let live: Vec<NodeId> = map.hosts().filter(|host| !lost.contains(host)).collect();
         let describe = |host| async move {
-            let (mut replicas, mut next) = (Vec::new(), Some(GroupId::ZERO));
+            let mut replicas = Vec::new();
+            let mut next = Some(GroupId::ZERO);
             while let Some(first) = next {
                 let request = DescribeReplicas {
                     caller: context.id,

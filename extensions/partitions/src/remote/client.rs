@@ -151,7 +151,8 @@ impl<S: Partition> RemotePartitions<S> {
     /// # Errors
     /// After [`Error::OutcomeUnknown`] the command is applied at most once. After any other [`Error`] it is never applied.
     pub async fn propose(&self, command: S::Command) -> Result<S::Response, Error> {
-        let (group, bytes) = (self.group_of(S::keys(&command)), encode(&command)?);
+        let group = self.group_of(S::keys(&command));
+        let bytes = encode(&command)?;
         drop(command);
         let dispatcher = self.dispatcher();
         let clock = &dispatcher.clock;
@@ -185,7 +186,8 @@ impl<S: Partition> RemotePartitions<S> {
     /// # Errors
     /// An [`Error`]; [`Error::may_have_happened`] tells whether the command may have taken effect.
     pub async fn propose_at_most_once(&self, command: S::Command) -> Result<S::Response, Error> {
-        let (group, bytes) = (self.group_of(S::keys(&command)), encode(&command)?);
+        let group = self.group_of(S::keys(&command));
+        let bytes = encode(&command)?;
         drop(command);
         let operation = Operation::Command(bytes);
         let mut attempts = self.dispatcher().attempts(&operation);

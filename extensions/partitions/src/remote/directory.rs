@@ -181,7 +181,8 @@ impl Directory {
     /// Adds the advertised address of each unreachable host, and forgets the earlier addresses of that host. A new endpoint gets requests
     /// only after a probe, because the client may be unable to reach an advertised address.
     pub(crate) fn record_addresses(&mut self, addresses: &Addresses) {
-        let (reachable, map) = (self.reachable_hosts(), self.map.clone());
+        let reachable = self.reachable_hosts();
+        let map = self.map.clone();
         for host in map.hosts().filter(|host| !reachable.contains(host)) {
             let Some(address) = addresses.get(&host) else {
                 continue;

@@ -318,7 +318,9 @@ impl Dispatcher {
                 deadline,
             )
             .await?;
-        let (host, wall, mut directory) = (description.host, description.wall, self.directory());
+        let host = description.host;
+        let wall = description.wall;
+        let mut directory = self.directory();
         directory.record_description(&target.address, cluster, description);
         self.clock.record(host, wall, &directory.map);
         Ok(())

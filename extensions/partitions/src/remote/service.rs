@@ -66,7 +66,8 @@ impl Service {
     /// missed the recovery reject the client from then on, so the client never alternates between the 2 generations.
     fn check_cluster(&self, request: &Request) -> Result<Option<ClusterId>, Error> {
         let context = self.partitions.context();
-        let (host, own) = (context.id, context.map_replica().cluster_id());
+        let host = context.id;
+        let own = context.map_replica().cluster_id();
         let is_probe = matches!(request.operation, Operation::Describe { .. });
         match request
             .cluster
@@ -195,7 +196,8 @@ impl Extension for Service {
     }
 
     async fn handle(&self, request: Request, granted: Permission) -> Response {
-        let (group, context) = (request.group, self.partitions.context());
+        let group = request.group;
+        let context = self.partitions.context();
         let outcome = self.execute(request, granted).await;
         let leader = group.and_then(|group| context.leader_of(group));
         Response {

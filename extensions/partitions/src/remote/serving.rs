@@ -77,17 +77,16 @@ impl AnyPartitions {
         listener: &ClientListener,
         policy: Option<Box<dyn AnyPolicy>>,
     ) -> Result<(), Error> {
-        let ((cluster, host), own_cluster) = (
-            listener.member(),
-            self.context().map_replica().cluster().clone(),
-        );
+        let (cluster, host) = listener.member();
+        let own_cluster = self.context().map_replica().cluster().clone();
         if (cluster, host) != (&own_cluster, self.id()) {
             return Err(Error::refused(format!(
                 "the listener belongs to host {host} of {cluster}, not to host {} of {own_cluster}; open a listener on this host",
                 self.id()
             )));
         }
-        let (map, shards) = (self.clone(), self.clone());
+        let map = self.clone();
+        let shards = self.clone();
         listener.add_managed_groups(move |group| {
             (group == GroupId::ZERO).then(|| map.context().map_replica())
         });

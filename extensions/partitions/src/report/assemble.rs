@@ -176,10 +176,8 @@ impl Samples<'_> {
             }
         };
         let replicas: Vec<ReplicaReport> = hosts.iter().copied().map(replica).collect();
-        let (leader, copies) = (
-            leader_among(&samples, &replicas),
-            placement.map_or(0, |it| it.hosts().len()),
-        );
+        let leader = leader_among(&samples, &replicas);
+        let copies = placement.map_or(0, |it| it.hosts().len());
         let health = self.health(&replicas, copies, leader.is_some());
         GroupReport {
             id,

@@ -39,10 +39,8 @@ pub(crate) async fn collect(
     // The map is read last, so that a slow host does not make it stale.
     let map = context.latest.get();
     let mut report = assemble(context.id, &map, &responses);
-    let (members, mut zones) = (
-        context.map_replica().status().membership,
-        context.statistics.zones(),
-    );
+    let members = context.map_replica().status().membership;
+    let mut zones = context.statistics.zones();
     for host in &mut report.hosts {
         if host.address.is_empty() {
             members

@@ -228,7 +228,8 @@ async fn read_states(
     samples: &mut [ReplicaSample],
     with_sizes: bool,
 ) {
-    let (now, wall) = (context.clock.now(), context.clock.wall());
+    let now = context.clock.now();
+    let wall = context.clock.wall();
     let is_read = |sample: &ReplicaSample| {
         sample.problem.is_none() && sample.leader.is_none_or(|it| it == context.id)
     };

@@ -41,7 +41,9 @@ fn up(role: ReplicaRole, round: u64, leader: u64) -> Result<Page, HostState> {
 }
 
 fn report(responses: [Result<Page, HostState>; 3]) -> Report {
-    let (mut map, hosts, group) = (Map::default(), [1, 2, 3].map(NodeId), Map::FIRST_GROUP);
+    let mut map = Map::default();
+    let hosts = [1, 2, 3].map(NodeId);
+    let group = Map::FIRST_GROUP;
     let layout = Layout {
         scheme: Scheme::Range(Vec::new()),
         hosts: hosts.to_vec(),
@@ -60,10 +62,8 @@ fn report(responses: [Result<Page, HostState>; 3]) -> Report {
 #[test]
 fn health_and_leader_follow_from_responses() {
     use ReplicaRole::{Down, Follower, Leader, Learner};
-    let (old, dead) = (
-        || Err(HostState::NoStatistics),
-        || Err(HostState::Unreachable),
-    );
+    let old = || Err(HostState::NoStatistics);
+    let dead = || Err(HostState::Unreachable);
     let cases = [
         (
             [up(Leader, 1, 1), up(Follower, 2, 3), up(Leader, 2, 3)],
@@ -154,10 +154,8 @@ fn page_above_frame_limit_leaves_replicas_to_next_page() {
 
 #[test]
 fn damaged_page_is_rejected_or_gives_a_report() {
-    let (bytes, mut prng) = (
-        up(ReplicaRole::Leader, 1, 1).unwrap().into_bytes().unwrap(),
-        Prng(1),
-    );
+    let bytes = up(ReplicaRole::Leader, 1, 1).unwrap().into_bytes().unwrap();
+    let mut prng = Prng(1);
     let decoded = (0..2000).filter_map(|_| {
         let mut damaged = bytes.to_vec();
         (0..=prng.below(3))

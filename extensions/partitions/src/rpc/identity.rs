@@ -143,7 +143,8 @@ impl IdentityCheck {
         if state.lineage.is_none() && !self.has_logs && self.latest.get().epoch() == 0 {
             state.lineage = Some(lineage);
         }
-        let (head, body) = (frame.head.slice(PREFIX_BYTES..), frame.body);
+        let head = frame.head.slice(PREFIX_BYTES..);
+        let body = frame.body;
         if state.lineage == Some(lineage) {
             state.is_confirmed = true;
             state.foreign.remove(&from);

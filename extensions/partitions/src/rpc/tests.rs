@@ -26,20 +26,22 @@ fn response_to(from: NodeId, id: CallId) -> Frame {
 
 /// Sends frames of overlapping incarnations in any order. Returns the number of calls that were admitted twice.
 fn run_dedup(seed: u64) -> usize {
-    let (mut dedup, mut prng) = (ReceivedCommands::new(Incarnation::random(seed)), Prng(seed));
-    let (mut tokens, mut admitted, mut repeated, mut doubled) =
-        (BTreeMap::new(), BTreeSet::new(), 0, 0);
+    let mut dedup = ReceivedCommands::new(Incarnation::random(seed));
+    let mut prng = Prng(seed);
+    let mut tokens = BTreeMap::new();
+    let mut admitted = BTreeSet::new();
+    let mut repeated = 0;
+    let mut doubled = 0;
     for time in 0..400 {
-        let (from, number) = (NodeId(prng.below(2)), time / 10 + prng.below(8));
+        let from = NodeId(prng.below(2));
+        let number = time / 10 + prng.below(8);
         let incarnation = if prng.below(30) == 0 {
             prng.below(4)
         } else {
             (time + prng.below(40)) / 150
         };
-        let (call, token) = (
-            id(incarnation, number),
-            dedup.token(from, Incarnation(incarnation)),
-        );
+        let call = id(incarnation, number);
+        let token = dedup.token(from, Incarnation(incarnation));
         // Every frame of a command names the token that its caller knew when it sent the first frame.
         if *tokens.entry((from, call)).or_insert(token) != token {
             continue;

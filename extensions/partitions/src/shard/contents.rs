@@ -240,7 +240,8 @@ impl<S: Partition> AnyShard for Shard<S> {
             let Some(span) = self.metadata.served().cloned() else {
                 return Ok(None);
             };
-            let (version, snapshot) = (self.version, self.state.snapshot_at(self.version));
+            let version = self.version;
+            let snapshot = self.state.snapshot_at(self.version);
             return Ok(Some(Deferred::of(move || {
                 let spool = Spool::in_memory(chunks_of(snapshot, chunk_bytes)?);
                 Ok((spool.image(span, version), spool))
@@ -250,7 +251,9 @@ impl<S: Partition> AnyShard for Shard<S> {
             let Some(span) = own.metadata.served().cloned() else {
                 return Ok(None);
             };
-            let (version, export, disk) = (own.version, user.export()?, view.shared_disk());
+            let version = own.version;
+            let export = user.export()?;
+            let disk = view.shared_disk();
             let write = Deferred::of(move || {
                 let (spool, needed) = disk.spool(export, span.bounds(), chunk_bytes)?;
                 Ok((spool.image(span, version.max(needed)), spool))
@@ -268,10 +271,8 @@ impl<S: Partition> AnyShard for Shard<S> {
             Storage::Memory(memory) => {
                 let mut empty = (memory.empty)();
                 empty.version_agreed(self.version);
-                let (empty, state) = (
-                    empty.snapshot_at(self.version),
-                    self.state.snapshot_at(self.version),
-                );
+                let empty = empty.snapshot_at(self.version);
+                let state = self.state.snapshot_at(self.version);
                 Deferred::of(move || is_same_state(empty, state))
             }
         }
@@ -290,7 +291,9 @@ impl<S: Partition> AnyShard for Shard<S> {
             return Deferred::of(|| Ok(()));
         };
         let is_complete = *receiving == id && *tally == image.tally();
-        let (mut state, version, chunks) = ((memory.empty)(), image.version, chunks.clone());
+        let mut state = (memory.empty)();
+        let version = image.version;
+        let chunks = chunks.clone();
         Deferred::of(move || {
             if !is_complete {
                 return Err(Failure("chunks are missing or damaged".to_owned()));

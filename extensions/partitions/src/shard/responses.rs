@@ -93,7 +93,8 @@ impl Responses {
     pub(super) fn admit(&mut self, id: RequestId, time: LogTime) -> Admission {
         self.advance(time);
         self.raise_floor(self.times.now_ms.saturating_sub(RETENTION_MS));
-        let (Times { now_ms, floor_ms }, client) = (self.times, self.clients.get(&id.client));
+        let Times { now_ms, floor_ms } = self.times;
+        let client = self.clients.get(&id.client);
         if mutated("shard/retry-applied") {
             return Admission::New;
         }

@@ -31,7 +31,8 @@ pub(super) fn measure<S: Partition>(shard: &Shard<S>, now: Time) -> Size {
     {
         return Size::Known(Ok(bytes));
     }
-    let (usage, totals) = (shard.usage.clone(), shard.usage.totals());
+    let usage = shard.usage.clone();
+    let totals = shard.usage.totals();
     // The result is cached even if the caller has timed out, so that its next call succeeds.
     let cache = move |bytes: &u64| {
         usage.cache(Measurement {
@@ -96,7 +97,9 @@ fn read_pages<S: Partition>(
     let Some(span) = shard.span() else {
         return Ok((0, None));
     };
-    let (mut rest, mut bytes, mut boundary) = (span.bounds(), 0, None);
+    let mut rest = span.bounds();
+    let mut bytes = 0;
+    let mut boundary = None;
     while bytes < bytes_max
         && let Some(page) = disk.page(&shard.state, &rest, page_bytes)?
     {

@@ -71,7 +71,8 @@ fn snapshot(shard: &Shard<Table>) -> Vec<u8> {
 }
 
 fn restored(shard: &Shard<Table>) -> Shard<Table> {
-    let (bytes, mut other) = (snapshot(shard), sealed());
+    let bytes = snapshot(shard);
+    let mut other = sealed();
     Shard::<Table>::proofread(0, &mut &bytes[..]).unwrap();
     other.restore(&mut &bytes[..]).unwrap();
     other
@@ -102,13 +103,11 @@ fn sealed() -> Shard<Table> {
 
 #[test]
 fn seal_rejects_keys_and_keeps_half_until_release() {
-    let (mut shard, seal) = (
-        restored(&sealed()),
-        Step::Seal {
-            at: "m".into(),
-            to: NEW_GROUP,
-        },
-    );
+    let mut shard = restored(&sealed());
+    let seal = Step::Seal {
+        at: "m".into(),
+        to: NEW_GROUP,
+    };
     step(&mut shard, &Step::Open(Span::Range(KeyRange::all())));
     assert_eq!(append(&mut shard, &["a", "m"], 2), Reply::Elsewhere);
     assert_eq!(
@@ -165,7 +164,8 @@ fn take_chunks_in_any_order_opens_new_group() {
     let reordered = Bytes::from([&bytes[..1], &bytes[5..], &bytes[1..5]].concat());
     let all = [chunks(&bytes, 2), chunks(&bytes, 5), chunks(&reordered, 3)].concat();
     for seed in 0..50 {
-        let (mut new_group, mut prng) = (empty(), Prng(seed));
+        let mut new_group = empty();
+        let mut prng = Prng(seed);
         while step(&mut new_group, &all[prng.below(all.len() as u64) as usize]) != Progress::Done {
             assert_eq!(append(&mut new_group, &["m"], 2), Reply::Elsewhere);
             new_group = restored(&new_group);
@@ -278,7 +278,8 @@ fn encoding_of_responses_pages_and_imports_matches_golden_bytes() {
         },
     );
     assert_eq!(snapshot(&shard), STORED_SNAPSHOT);
-    let (manifest, bytes) = (Manifest::of(upper(), 1, &[]), Bytes::from("b"));
+    let manifest = Manifest::of(upper(), 1, &[]);
+    let bytes = Bytes::from("b");
     let image = Image {
         span: upper(),
         version: 1,
@@ -401,13 +402,15 @@ fn decode_damaged_bytes_never_panics() {
         .unwrap()
         .to_vec(),
     ];
-    let (mut prng, mut decoded) = (Prng(1), 0);
+    let mut prng = Prng(1);
+    let mut decoded = 0;
     for sample in samples.iter().cycle().take(2000) {
         let mut bytes = sample.clone();
         bytes[prng.below(sample.len() as u64) as usize] =
             [0, 1, 255, prng.roll() as u8][prng.below(4) as usize];
         bytes.truncate(prng.below(4 * sample.len() as u64) as usize);
-        let (bytes, mut shard) = (Bytes::from(bytes), empty());
+        let bytes = Bytes::from(bytes);
+        let mut shard = empty();
         decoded += usize::from(shard.restore(&mut &bytes[..]).is_ok());
         decoded += ShardCommand::decode(bytes.clone())
             .map(|shard_command| shard.apply(AT, shard_command))
@@ -426,7 +429,8 @@ fn decode_damaged_bytes_never_panics() {
 
 #[test]
 fn may_block_while_holding_half_is_true() {
-    let (mut old, mut new_group) = (sealed(), empty());
+    let mut old = sealed();
+    let mut new_group = empty();
     assert_eq!((old.may_block(), new_group.may_block()), (true, false));
     let (version, bytes) = half_of(&old).unwrap();
     let manifest = Manifest::of(upper(), version, from_ref(&bytes));

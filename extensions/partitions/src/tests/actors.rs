@@ -175,8 +175,9 @@ impl Actor {
 
     /// Records this host's map, and the spans of the groups with a local replica.
     pub(crate) async fn audit(&self) {
-        let (context, map, mut spans) =
-            (self.partitions.context(), self.partitions.map(), Vec::new());
+        let context = self.partitions.context();
+        let map = self.partitions.map();
+        let mut spans = Vec::new();
         self.history().record_map(map.clone());
         let groups: Vec<GroupId> = map.groups().map(|(group, _)| group).collect();
         for group in groups.into_iter().rev() {
@@ -193,7 +194,8 @@ impl Actor {
 
     /// Records a violation if a voter on this host has another log than its group expects, unless the nemesis removed the log.
     pub(crate) fn audit_logs(&self) {
-        let (context, map) = (self.partitions.context(), self.partitions.map());
+        let context = self.partitions.context();
+        let map = self.partitions.map();
         for (group, _) in map
             .groups()
             .filter(|(_, placement)| placement.is_settled_on(context.id))
@@ -242,7 +244,8 @@ impl Actor {
     pub(crate) async fn run_client(self) {
         let mut random = self.process.random("client");
         while self.sleep_and_continue(&mut random, 400).await {
-            let (key, other) = (any_key(&mut random), any_key(&mut random));
+            let key = any_key(&mut random);
+            let other = any_key(&mut random);
             // The history records the outcomes.
             match random.below(20) {
                 0 => _ = self.scan().await,
@@ -259,10 +262,13 @@ impl Actor {
 
     /// Makes random splits, moves and host changes. Every host runs an operator, and none waits for completion, so changes overlap.
     pub(crate) async fn run_operator(self, hosts: u64) {
-        let (mut random, partitions) = (self.process.random("operator"), &self.partitions);
+        let mut random = self.process.random("operator");
+        let partitions = &self.partitions;
         while self.sleep_and_continue(&mut random, 8_000).await {
-            let (map, key) = (partitions.map(), any_key(&mut random));
-            let (host, kind) = (NodeId(random.between(1, hosts)), random.below(10));
+            let map = partitions.map();
+            let key = any_key(&mut random);
+            let host = NodeId(random.between(1, hosts));
+            let kind = random.below(10);
             let group = map
                 .group_of(key.as_ref())
                 .filter(|_| !random.one_in(6))

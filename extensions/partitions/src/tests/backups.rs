@@ -24,7 +24,8 @@ struct Backup {
 }
 
 async fn take(actor: Actor) -> Result<Backup, Error> {
-    let (invoked, mut bytes) = (actor.process.stamp(), Vec::new());
+    let invoked = actor.process.stamp();
+    let mut bytes = Vec::new();
     let summary = actor.partitions.backup(&mut bytes).await?;
     Ok(Backup {
         invoked,
@@ -110,7 +111,8 @@ fn check_backups_under_faults(engine: TestEngine, seed: u64) {
             ..ClusterSpec::busy(4)
         },
     );
-    let (backups, mut host) = (Arc::<Mutex<Vec<Backup>>>::default(), 0);
+    let backups = Arc::<Mutex<Vec<Backup>>>::default();
+    let mut host = 0;
     world.run_with_faults(15 * SECOND, |sim| {
         let backups = backups.clone();
         host = host % 4 + 1;
@@ -122,7 +124,8 @@ fn check_backups_under_faults(engine: TestEngine, seed: u64) {
         });
     });
     assert_no_violation(format_args!("seed {seed}"), world.finish());
-    let (last, backups) = (rows(&mut world), backups.lock().unwrap().clone());
+    let last = rows(&mut world);
+    let backups = backups.lock().unwrap().clone();
     assert!(!backups.is_empty(), "seed {seed}: no backup is complete");
     for backup in backups.iter().rev().step_by(backups.len().div_ceil(3)) {
         let mut target = empty(engine, seed, 2, slots);
@@ -147,8 +150,10 @@ fn backup_under_random_faults_with_many_seeds_has_acknowledged_writes() {
 #[test]
 fn checker_backup_without_a_key_is_reported() {
     let mut world = World::filled(Raft, 1, ClusterSpec::quiet(3));
-    let (last, backup) = (rows(&mut world), world.on(1, take).unwrap());
-    let (mut missed, mut doubled) = (last.clone(), last.clone());
+    let last = rows(&mut world);
+    let backup = world.on(1, take).unwrap();
+    let mut missed = last.clone();
+    let mut doubled = last.clone();
     missed.pop_last();
     doubled
         .values_mut()
@@ -178,10 +183,8 @@ fn visible_keys(world: &mut World) -> usize {
 
 /// Restores a backup whose file changes after its verification, so that the restore stops in the last partition.
 fn interrupt_restore(world: &mut World, backup: &Backup) {
-    let (summary, cut) = (
-        backup.summary.clone(),
-        backup.bytes[..backup.bytes.len() - 30].to_vec(),
-    );
+    let summary = backup.summary.clone();
+    let cut = backup.bytes[..backup.bytes.len() - 30].to_vec();
     let result = world.on(1, async move |actor| {
         actor
             .partitions
@@ -205,7 +208,8 @@ fn is_restore_reported(world: &mut World) -> bool {
 
 /// Interrupts a restore, restarts all hosts, and repeats the restore.
 pub(super) fn interrupted_restore() -> Violations {
-    let ((expected, backup), mut world) = (source(Raft), empty(Raft, 2, 5, None));
+    let (expected, backup) = source(Raft);
+    let mut world = empty(Raft, 2, 5, None);
     interrupt_restore(&mut world, &backup);
     for host in world.sim.nodes() {
         world.sim.restart(host);
@@ -260,7 +264,8 @@ fn restore_interrupted_while_it_splits_is_reported() {
 
 #[test]
 fn restore_onto_ranges_with_same_boundaries_spreads_them() {
-    let ((expected, backup), mut world) = (source(Raft), empty(Raft, 2, 5, None));
+    let (expected, backup) = source(Raft);
+    let mut world = empty(Raft, 2, 5, None);
     for at in ["f", "k"] {
         world.run_ok_on(1, async move |actor| actor.partitions.split(at).await);
     }
@@ -280,10 +285,8 @@ fn restore_cancelled_at_any_time_can_be_repeated() {
     let mut world = empty(Raft, 3, 3, None);
     // The timeouts grow slowly, so that attempts end in each step. Each attempt continues from the state that the previous attempt has left.
     let attempts = (1..400).position(|step| {
-        let (bytes, timeout) = (
-            Cursor::new(backup.bytes.clone()),
-            Duration::from_millis(7) * step,
-        );
+        let bytes = Cursor::new(backup.bytes.clone());
+        let timeout = Duration::from_millis(7) * step;
         let result = world.on(1, async move |actor| {
             actor
                 .process
@@ -298,7 +301,8 @@ fn restore_cancelled_at_any_time_can_be_repeated() {
 
 #[test]
 fn restore_aborted_leaves_empty_cluster_and_completed_keeps_later_writes() {
-    let ((mut expected, backup), mut world) = (source(Raft), empty(Raft, 2, 3, None));
+    let (mut expected, backup) = source(Raft);
+    let mut world = empty(Raft, 2, 3, None);
     let abort = |world: &mut World| {
         let summary = backup.summary.clone();
         world.on(1, async move |actor| {
@@ -320,7 +324,8 @@ fn restore_aborted_leaves_empty_cluster_and_completed_keeps_later_writes() {
 #[test]
 fn restore_onto_data_or_other_boundaries_changes_nothing() {
     let (_, backup) = source(Raft);
-    let (mut with_data, mut with_cut) = (empty(Raft, 2, 3, None), empty(Raft, 2, 3, None));
+    let mut with_data = empty(Raft, 2, 3, None);
+    let mut with_cut = empty(Raft, 2, 3, None);
     with_data.run_ok_on(1, async |actor| actor.partitions.split("f").await);
     with_data.run_ok_on(1, async |actor| actor.write(vec!["p".into()]).await);
     with_cut.run_ok_on(1, async |actor| actor.partitions.split("g").await);

@@ -207,14 +207,12 @@ pub(super) fn new_host(engine: TestEngine) -> Violations {
     }
     world.run_ok_on(1, async |actor| actor.partitions.add_host(4, "").await);
     world.sim.run_for(4 * SECOND);
-    let (report, moves) = (
-        world.report(2),
-        world
-            .newest_map()
-            .groups()
-            .filter(|(_, it)| !it.is_settled())
-            .count(),
-    );
+    let report = world.report(2);
+    let moves = world
+        .newest_map()
+        .groups()
+        .filter(|(_, it)| !it.is_settled())
+        .count();
     if moves != 2 || !planner_of(&report).waits.concat().contains("moves_max") {
         world
             .history()

@@ -68,7 +68,8 @@ impl World {
         );
         let task = self.sim.spawn(1, |actor, _| change(actor));
         for _ in 0..1000 {
-            let (is_over, map) = (task.is_over(), self.newest_map());
+            let is_over = task.is_over();
+            let map = self.newest_map();
             self.on(host, async |actor| {
                 actor.partitions.context().latest.offer(map)
             });
@@ -186,7 +187,9 @@ impl World {
         lost: &[u64],
         mut interrupt_after: Option<Duration>,
     ) -> Vec<RecoveryPlan> {
-        let (surviving, mut plans, mut errors) = (self.surviving_rows(), Vec::new(), Vec::new());
+        let surviving = self.surviving_rows();
+        let mut plans = Vec::new();
+        let mut errors = Vec::new();
         while errors.len() < ATTEMPTS_MAX {
             let map = self.newest_map();
             let lost: Vec<u64> = lost

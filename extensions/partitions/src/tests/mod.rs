@@ -68,7 +68,9 @@ fn run_nemesis(engine: TestEngine, seed: u64, seconds: u32) -> (World, FaultKind
 }
 
 fn check_random_faults(engine: TestEngine, seeds: Range<u64>) {
-    let (mut acknowledged, mut splits, mut moves) = (0, 0, 0);
+    let mut acknowledged = 0;
+    let mut splits = 0;
+    let mut moves = 0;
     assert_all_occur(seeds.clone(), |seed| {
         let (mut world, occurred) = run_nemesis(engine, seed, 20);
         assert_no_violation(format_args!("seed {seed}"), world.finish());

@@ -199,7 +199,8 @@ pub(crate) struct Nemesis<'a, A> {
 
 impl<'a, A: HostProgram> Nemesis<'a, A> {
     pub(crate) fn new(sim: &'a mut Simulation<A>, fault_state: FaultState) -> Self {
-        let (seed, mut kinds) = (sim.seed(), all_fault_kinds());
+        let seed = sim.seed();
+        let mut kinds = all_fault_kinds();
         let mut shuffle = Random::new(seed / 2).stream("deck", 0);
         kinds.sort_by_cached_key(|_| shuffle.next());
         let assigned = kinds
@@ -209,7 +210,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
             .map(|kind| (kind, 0))
             .collect();
         fault_state.replica_faults.replay_within(2 * SECOND);
-        let (random, occurred) = (Random::new(seed).stream("storm", 0), FaultKinds::new());
+        let random = Random::new(seed).stream("storm", 0);
+        let occurred = FaultKinds::new();
         Self {
             sim,
             fault_state,
@@ -229,7 +231,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         duration: Duration,
         mut meanwhile: impl FnMut(&mut Simulation<A>),
     ) -> FaultKinds {
-        let (end, latest) = (self.sim.now() + duration, self.sim.now() + duration * 3 / 2);
+        let end = self.sim.now() + duration;
+        let latest = self.sim.now() + duration * 3 / 2;
         loop {
             let wait = self.random_duration(2 * gap);
             self.run_for(wait);
@@ -347,8 +350,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
             FaultKind::MoveAndBack => {
                 let replica_faults = self.fault_state.replica_faults.clone();
                 let change = self.sim.spawn(peer, async move |app, _| {
-                    let (partitions, before) =
-                        (app.partitions().clone(), replica_faults.counts().echoes);
+                    let partitions = app.partitions().clone();
+                    let before = replica_faults.counts().echoes;
                     partitions
                         .move_replica(group, host, non_member)
                         .await
@@ -374,7 +377,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
     }
 
     fn target(&mut self) -> Option<Target> {
-        let (map, healthy) = (newest_map(self.sim), healthy(self.sim));
+        let map = newest_map(self.sim);
+        let healthy = healthy(self.sim);
         let targets = A::keys()
             .into_iter()
             .filter(|_| map.is_ready())
@@ -516,7 +520,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
 
     /// Waits up to a second for a machine on which `holds` is true, and cuts its power at one of its next 2 disk operations.
     fn crash_when(&mut self, holds: fn(&ReplicaFaults, NodeId) -> bool) {
-        let (replica_faults, hosts) = (&self.fault_state.replica_faults, healthy(self.sim));
+        let replica_faults = &self.fault_state.replica_faults;
+        let hosts = healthy(self.sim);
         let due = || {
             hosts
                 .iter()
@@ -525,7 +530,8 @@ impl<'a, A: HostProgram> Nemesis<'a, A> {
         };
         self.sim.run_until(SECOND, |_| due().is_some());
         if let Some(host) = due() {
-            let (operations, down_for) = (self.random.below(2), self.random_duration(SECOND));
+            let operations = self.random.below(2);
+            let down_for = self.random_duration(SECOND);
             self.sim.crash_amid_writes_for(host, operations, down_for);
         }
     }
@@ -544,10 +550,8 @@ impl<A: HostProgram> Scenario for Nemesis<'_, A> {
 
     /// Records the fault kinds that have occurred.
     fn check(&mut self) {
-        let (counts, newest) = (
-            self.fault_state.replica_faults.counts(),
-            newest_map(self.sim),
-        );
+        let counts = self.fault_state.replica_faults.counts();
+        let newest = newest_map(self.sim);
         let map_of = |host: &NodeId| {
             Some(self.sim.app(*host)?.partitions().map()).filter(|it| it.is_ready())
         };

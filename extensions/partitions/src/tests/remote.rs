@@ -144,7 +144,8 @@ fn assert_refused<T: std::fmt::Debug>(
 async fn remote_counters_across_splits_moves_and_kills_count_once() {
     let mut cluster = Cluster::start(ClientAccess::default()).await;
     let client = cluster.connect(ClientCredentials::default()).await.unwrap();
-    let (is_over, written) = (AtomicBool::new(false), AtomicUsize::new(0));
+    let is_over = AtomicBool::new(false);
+    let written = AtomicUsize::new(0);
     let count = async |key: Key| {
         let mut next = 0;
         while !is_over.load(Relaxed) {
@@ -222,7 +223,8 @@ async fn remote_counters_across_splits_moves_and_kills_count_once() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_client_with_tls_has_permission_of_its_credential() {
-    let (authority, writers) = (Authority::default(), Authority::named("writers"));
+    let authority = Authority::default();
+    let writers = Authority::named("writers");
     let [certificate, key] = authority.issue(&["127.0.0.1"]);
     let tls = ListenerTls::from_pem(&certificate, &key)
         .unwrap()
@@ -244,10 +246,8 @@ async fn remote_client_with_tls_has_permission_of_its_credential() {
         )
         .await
         .unwrap();
-    let (reader, operator) = (
-        cluster.connect(with_secret(1)).await.unwrap(),
-        cluster.connect(with_secret(2)).await.unwrap(),
-    );
+    let reader = cluster.connect(with_secret(1)).await.unwrap();
+    let operator = cluster.connect(with_secret(2)).await.unwrap();
     let permissions = [&reader, &writer, &operator].map(RemotePartitions::permission);
     assert_eq!(
         permissions,
@@ -300,10 +300,8 @@ async fn managed_groups_report_status_and_refuse_bypass() {
     assert_eq!(health.members[0].client_address, Some(cluster.address(1)));
 
     for group in [GroupId::ZERO, Map::FIRST_GROUP] {
-        let (admin, remote) = (
-            admin.in_group(group),
-            Remote::new("table", cluster.address(1)).in_group(group),
-        );
+        let admin = admin.in_group(group);
+        let remote = Remote::new("table", cluster.address(1)).in_group(group);
         assert_eq!(
             admin
                 .statuses()
@@ -400,10 +398,8 @@ impl ExtensionRequest for LaterRequest {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn host_refuses_unknown_requests_and_other_clusters() {
-    let (cluster, other) = (
-        Cluster::start(ClientAccess::default()).await,
-        Cluster::start(ClientAccess::default()).await,
-    );
+    let cluster = Cluster::start(ClientAccess::default()).await;
+    let other = Cluster::start(ClientAccess::default()).await;
     let later = ExtensionClient::new("table", [cluster.address(1)], ClientCredentials::default());
     for _ in 0..2 {
         assert_refused(
@@ -503,15 +499,13 @@ async fn admin_import_without_response_has_unknown_outcome() {
 #[test]
 fn remote_requests_have_stable_bytes() {
     let span = Some(Span::Range(KeyRange::new("a", "b")));
-    let (id, command) = (
-        RequestId {
-            client: 1,
-            sequence: 2,
-            acknowledged: 3,
-            issued_ms: 4,
-        },
-        Bytes::from_static(b"c"),
-    );
+    let id = RequestId {
+        client: 1,
+        sequence: 2,
+        acknowledged: 3,
+        issued_ms: 4,
+    };
+    let command = Bytes::from_static(b"c");
     let cases: [(_, &[u8]); 5] = [
         (Operation::Describe { known_epoch: 9 }, b"\0\x01\x07\0\x09"),
         (Operation::Addresses, b"\0\x01\x07\x01"),

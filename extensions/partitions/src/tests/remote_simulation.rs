@@ -81,11 +81,14 @@ impl Ports {
         process: &Process,
         loss_odds: u64,
     ) -> Result<RemotePartitions<Table>, Error> {
-        let (ports, own_process) = (self.clone(), process.clone());
+        let ports = self.clone();
+        let own_process = process.clone();
         let random = Arc::new(Mutex::new(process.random("remote connections")));
         let client_id = random.lock().unwrap().next().into();
         let connector: Connector = Box::new(move |address| {
-            let (ports, process, random) = (ports.clone(), own_process.clone(), random.clone());
+            let ports = ports.clone();
+            let process = own_process.clone();
+            let random = random.clone();
             Arc::new(SimulatedConnection {
                 ports,
                 address: address.to_owned(),
@@ -138,7 +141,8 @@ struct SimulatedConnection {
 
 impl Connection for SimulatedConnection {
     fn call(&self, request: &Request) -> BoxFuture<'_, Result<Response, CallError>> {
-        let (request, slot) = (request.clone().round_trip().unwrap(), Slot::default());
+        let request = request.clone().round_trip().unwrap();
+        let slot = Slot::default();
         let is_cut = || self.ports.is_cut.load(Relaxed);
         Box::pin(async move {
             match self
@@ -178,7 +182,8 @@ struct RemoteActor {
 
 impl RemoteActor {
     async fn write(&self, keys: Vec<Key>, is_exactly_once: bool) -> Result<usize, Error> {
-        let (history, process) = (&self.actor.history, &self.actor.process);
+        let history = &self.actor.history;
+        let process = &self.actor.process;
         let value = {
             let writes = &mut history.lock().unwrap().writes;
             writes.push(Write {
@@ -240,10 +245,8 @@ impl RemoteActor {
 
     /// Sends random requests until the run is over. Counts the acknowledged writes in `acknowledged`.
     async fn run(&self, name: &str, acknowledged: &Mutex<usize>) {
-        let (keys, mut random) = (
-            all_keys().collect::<Vec<_>>(),
-            self.actor.process.random(name),
-        );
+        let keys = all_keys().collect::<Vec<_>>();
+        let mut random = self.actor.process.random(name);
         while !self.actor.history.lock().unwrap().is_over {
             let [key, other] = [(); 2].map(|()| random.pick(&keys).unwrap().clone());
             let written = match random.below(10) {
@@ -271,17 +274,16 @@ fn random_faults(engine: TestEngine, seed: u64) -> (Violations, usize) {
         has_operators: true,
         ..ClusterSpec::quiet(5)
     };
-    let (mut world, ports, acknowledged) = (
-        World::new(engine, seed, spec),
-        Ports::default(),
-        Arc::new(Mutex::new(0)),
-    );
+    let mut world = World::new(engine, seed, spec);
+    let ports = Ports::default();
+    let acknowledged = Arc::new(Mutex::new(0));
     world
         .sim
         .spawn(1, async |actor, _| actor.partitions.add_host(5, "").await);
     let start = |sim: &mut Simulation<Actor>| {
         for host in ports.open_all(sim) {
-            let (ports, acknowledged) = (ports.clone(), acknowledged.clone());
+            let ports = ports.clone();
+            let acknowledged = acknowledged.clone();
             sim.spawn(host, async move |actor, process| {
                 let Ok(client) = ports.connect(&process, 8).await else {
                     return;
@@ -324,10 +326,8 @@ fn remote_clients_with_many_seeds_keep_properties() {
 
 /// Every third connection breaks, while a range splits. The hosts are healthy, so every exactly-once command must be acknowledged.
 pub(super) fn broken_connections() -> Violations {
-    let (mut world, ports) = (
-        World::filled(Raft, 1, ClusterSpec::quiet(4)),
-        Ports::default(),
-    );
+    let mut world = World::filled(Raft, 1, ClusterSpec::quiet(4));
+    let ports = Ports::default();
     ports.open_all(&mut world.sim);
     world.sim.spawn(1, async |actor, process| {
         process.sleep(SECOND / 10).await;
@@ -359,10 +359,8 @@ fn remote_command_with_broken_connections_is_applied_once() {
 
 /// The response to a command is lost, and then the client reaches no host until the command times out.
 pub(super) fn lost_response_then_outage() -> Violations {
-    let (mut world, ports) = (
-        World::filled(Raft, 1, ClusterSpec::quiet(4)),
-        Ports::default(),
-    );
+    let mut world = World::filled(Raft, 1, ClusterSpec::quiet(4));
+    let ports = Ports::default();
     ports.open_all(&mut world.sim);
     world.on(4, async move |actor| {
         let remote = RemoteActor {
@@ -389,10 +387,8 @@ fn remote_command_without_response_has_unknown_outcome() {
 
 #[test]
 fn remote_query_during_outage_returns_most_informative_error() {
-    let (mut world, ports) = (
-        World::filled(Raft, 1, ClusterSpec::quiet(4)),
-        Ports::default(),
-    );
+    let mut world = World::filled(Raft, 1, ClusterSpec::quiet(4));
+    let ports = Ports::default();
     ports.open_all(&mut world.sim);
     let error = world.on(4, async move |actor| {
         let client = ports.connect(&actor.process, u64::MAX).await.unwrap();
@@ -412,10 +408,8 @@ fn remote_query_during_outage_returns_most_informative_error() {
 #[test]
 fn remote_client_with_wrong_clock_uses_time_of_hosts() {
     const YEAR_MS: i64 = 365 * 24 * 3_600_000;
-    let (mut world, ports) = (
-        World::filled(Raft, 1, ClusterSpec::quiet(5)),
-        Ports::default(),
-    );
+    let mut world = World::filled(Raft, 1, ClusterSpec::quiet(5));
+    let ports = Ports::default();
     ports.open_all(&mut world.sim);
     // Host 1 is the first address of the client, which runs on host 5.
     world.sim.set_wall(1, YEAR_MS, None);

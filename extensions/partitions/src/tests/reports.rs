@@ -20,7 +20,8 @@ on_both_engines! {
 
 fn busy_partition(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 40, ClusterSpec::quiet(4));
-    let (group, leader) = (Map::FIRST_GROUP, world.leader_of(Map::FIRST_GROUP));
+    let group = Map::FIRST_GROUP;
+    let leader = world.leader_of(Map::FIRST_GROUP);
     let lagging = NodeId(leader % 3 + 1);
     // In Multi-Paxos, the match index includes the chosen entries in memory, so a stalled disk causes no lag.
     let fault = if engine == Raft {

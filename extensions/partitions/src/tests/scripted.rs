@@ -83,7 +83,8 @@ pub(super) fn old_map(engine: TestEngine) -> Violations {
     let first = world.map(1);
     world.run_ok_on(1, async |actor| actor.partitions.split("i").await);
     world.write_all(1);
-    let (second, upper) = (world.map(1), world.group_of("i"));
+    let second = world.map(1);
+    let upper = world.group_of("i");
     world.run_ok_on(1, async move |actor| {
         actor.partitions.move_replica(upper, 2, 4).await
     });
@@ -159,10 +160,8 @@ pub(super) fn idle_initial_member(engine: TestEngine) -> Violations {
 /// Starts a split at `i`, and waits until the old group's leader has sealed the half. Returns the id of that leader.
 fn until_sealed(world: &mut World) -> u64 {
     (0..4).for_each(|_| world.write_all(1));
-    let (old, new_group) = (
-        world.group_of("a"),
-        world.split_until(1, "i", Stage::Opening),
-    );
+    let old = world.group_of("a");
+    let new_group = world.split_until(1, "i", Stage::Opening);
     let leader = world.leader_of(old);
     world.run_ok_on(leader, async move |actor| {
         let replica = actor.partitions.context().replica(old).unwrap();
@@ -206,7 +205,8 @@ pub(super) fn power_loss_with_sealed_half(engine: TestEngine) -> Violations {
 /// Transfers leadership during a split. The old leader keeps running, with its steps in flight.
 pub(super) fn deposed_amid_a_split(engine: TestEngine) -> Violations {
     let mut world = World::filled(engine, 5, ClusterSpec::busy(3));
-    let (leader, old) = (until_sealed(&mut world), world.group_of("a"));
+    let leader = until_sealed(&mut world);
+    let old = world.group_of("a");
     world.run_ok_on(leader, async move |actor| {
         Ok(actor
             .partitions
@@ -262,7 +262,8 @@ pub(super) fn lost_response(engine: TestEngine) -> Violations {
     world.sim.restart(leader);
     world.sim.heal();
     world.sim.run_until(20 * SECOND, |_| write.is_over());
-    let (outcome, violations) = (write.take().unwrap(), world.finish());
+    let outcome = write.take().unwrap();
+    let violations = world.finish();
     assert!(
         matches!(outcome, Err(Error::OutcomeUnknown { .. })) || !violations.is_empty(),
         "{outcome:?}"
@@ -588,7 +589,8 @@ pub(super) fn power_loss_after_first_votes(engine: TestEngine) -> Violations {
 }
 
 pub(super) fn power_fails_amid_splits(seeds: Range<u64>) {
-    let (mut interrupted, mut voters) = (0, 0);
+    let mut interrupted = 0;
+    let mut voters = 0;
     for seed in seeds.clone() {
         for engine in [Raft, MultiPaxos] {
             let (mut world, new_group, was_in_progress) = power_fails_amid_a_split(engine, seed);

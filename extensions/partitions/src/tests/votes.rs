@@ -99,7 +99,8 @@ impl<L: LogStorage> LogStorage for CheckedLog<L> {
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         let recovered = self.log.attach(identity)?;
-        let (found, mut history) = (&recovered.outline.hard_state, self.history.lock().unwrap());
+        let found = &recovered.outline.hard_state;
+        let mut history = self.history.lock().unwrap();
         let votes = Votes {
             durable: found.clone(),
             written: VecDeque::new(),

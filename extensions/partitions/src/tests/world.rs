@@ -234,7 +234,8 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
             .into_iter()
             .filter_map(|host| self.sim.app(host))
         {
-            let (context, map) = (actor.partitions.context(), actor.partitions.map());
+            let context = actor.partitions.context();
+            let map = actor.partitions.map();
             writeln!(
                 state,
                 "host {}, synced {}: {map}",
@@ -249,7 +250,8 @@ impl<S: Partition<Query = Lookup, Answer = Rows>> World<S> {
                 .into_iter()
                 .chain(replicas)
             {
-                let (members, warnings) = (&status.membership, &status.notes);
+                let members = &status.membership;
+                let warnings = &status.notes;
                 let members = (members.voters(), members.outgoing(), members.learners());
                 writeln!(
                     state,
@@ -401,7 +403,8 @@ impl World {
                     || context.map_replica().status(),
                     |replica| replica.status(),
                 );
-                let (members, voters) = (status.membership, map.placement(*group).unwrap().hosts());
+                let members = status.membership;
+                let voters = map.placement(*group).unwrap().hosts();
                 let count = if *group == GroupId::ZERO {
                     map.hosts().count()
                 } else {

@@ -190,7 +190,8 @@ fn member_that_refuses_a_duplicate_process_is_not_to_be_removed() {
 
 #[test]
 fn member_without_address_in_status_has_address_of_health_check() {
-    let (status, address) = (leader(), Some("10.0.0.1:7000".to_owned()));
+    let status = leader();
+    let address = Some("10.0.0.1:7000".to_owned());
     let mut health = health_in(&status);
     health.members[0].address.clone_from(&address);
     assert_eq!(

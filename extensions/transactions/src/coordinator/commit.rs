@@ -81,16 +81,14 @@ impl Share {
         locked: Locked,
         encoded_result: Bytes,
     ) -> Step {
-        let (
-            Self {
-                accesses,
-                conditions,
-            },
-            Locked {
-                keys: prepared,
-                ranges: prepared_ranges,
-            },
-        ) = (self, locked);
+        let Self {
+            accesses,
+            conditions,
+        } = self;
+        let Locked {
+            keys: prepared,
+            ranges: prepared_ranges,
+        } = locked;
         if conditions.is_empty() && prepared_ranges.is_empty() {
             return Step::Commit {
                 attempt,
@@ -273,13 +271,11 @@ impl Coordinator {
             .into_iter()
             .map(|(group, it)| (group, share(it)))
             .collect();
-        let (mut primary, mut locked) = (
-            share(accesses),
-            Locked {
-                keys,
-                ranges: Vec::new(),
-            },
-        );
+        let mut primary = share(accesses);
+        let mut locked = Locked {
+            keys,
+            ranges: Vec::new(),
+        };
         for range in ranges {
             let mut is_locked = false;
             for part in self.parts(&range)? {

@@ -81,7 +81,8 @@ impl Coordinator {
 
     /// Records a run, or extends its lifetime. Returns false if there is no room.
     fn keep_run(&self, run: u64, lifetime: Duration) -> bool {
-        let (now, runs) = (self.clock.now(), &mut *lock(&self.hosted_turns.0));
+        let now = self.clock.now();
+        let runs = &mut *lock(&self.hosted_turns.0);
         if now >= runs.purge_at {
             runs.by_id.retain(|_, (_, expires)| *expires > now);
             runs.purge_at = now + self.config.lock_timeout;
@@ -104,14 +105,16 @@ impl Coordinator {
         check_key(&key).ok()?;
         // The timeout of a client's transaction is below `outcome_retention`.
         claim.duration = claim.duration.min(self.config.outcome_retention);
-        let (now, timeout) = (self.clock.now(), timeout.min(self.config.lock_timeout));
+        let now = self.clock.now();
+        let timeout = timeout.min(self.config.lock_timeout);
         self.keep_run(run, timeout + claim.duration).then_some(())?;
         let granted = self.queues.push(&key, now - age, claim);
         let Some(turn) = within(&*self.clock, now + timeout, granted).await else {
             return Some(TurnResponse::Waiting);
         };
         // If the client has released the run meanwhile, the turn is dropped, and so passed on.
-        let (turn, turns) = (turn.ok()?, self.hosted_turns.get(run)?);
+        let turn = turn.ok()?;
+        let turns = self.hosted_turns.get(run)?;
         let mut written: Vec<_> = turn
             .pending
             .iter()
@@ -158,7 +161,8 @@ impl Coordinator {
         if !self.config.clock_bound_wait {
             self.observe_time(accepted);
         }
-        let (mut turns, deadline) = (turns.lock().await, self.deadline());
+        let mut turns = turns.lock().await;
+        let deadline = self.deadline();
         turns.is_exclusive = is_exclusive;
         let mut decided = self.run_attempt(proposal, &mut turns, deadline).await;
         // This host's next command then carries the release of the lock. After a failure, the client tries, and gets the error.

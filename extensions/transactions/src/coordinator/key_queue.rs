@@ -259,8 +259,10 @@ impl Coordinator {
                 },
             )
             .await?;
-        let (joined, first_position) = (self.clock.now(), place.position?);
-        let (mut renewed, mut observed) = (joined, (joined, place.sequence));
+        let joined = self.clock.now();
+        let first_position = place.position?;
+        let mut renewed = joined;
+        let mut observed = (joined, place.sequence);
         while let Some(position @ 1..) = place.position {
             let per_ticket =
                 self.clock.now().since(joined) / (first_position.saturating_sub(position) + 1);
@@ -315,8 +317,10 @@ impl Coordinator {
 
     /// Grants the turns of a ticket that is first, and waits for their commits.
     async fn grant_turns(&self, key: &Bytes, ticket: u64, place: Place) {
-        let (mut value, mut pending) = (None, VecDeque::<Arc<PendingCommit>>::new());
-        let (mut remaining, is_contended) = (self.queues.len(key), place.len > 1);
+        let mut value = None;
+        let mut pending = VecDeque::<Arc<PendingCommit>>::new();
+        let mut remaining = self.queues.len(key);
+        let is_contended = place.len > 1;
         loop {
             while let Some(oldest) = pending.front()
                 && (pending.len() >= PIPELINE_MAX
@@ -343,8 +347,8 @@ impl Coordinator {
                 id: ticket,
                 is_last: is_contended && remaining == 0,
             };
-            let ((handoff, handed), expires) =
-                (oneshot::channel(), self.clock.now() + waiter.claim.duration);
+            let (handoff, handed) = oneshot::channel();
+            let expires = self.clock.now() + waiter.claim.duration;
             let turn = Turn {
                 ticket,
                 expires,

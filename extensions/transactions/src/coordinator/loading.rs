@@ -121,7 +121,8 @@ impl Coordinator {
             );
             return Err(Error::Refused { reason });
         }
-        let (counts, deadline) = (&counts, self.deadline());
+        let counts = &counts;
+        let deadline = self.deadline();
         let finish = |RangePart { keys, .. }| async move {
             match counts.get(&keys) {
                 Some(Some(count)) => {
@@ -181,7 +182,8 @@ impl Coordinator {
 
 /// Divides entries into chunks of about the size of a transaction.
 fn into_chunks(entries: Entries) -> Vec<Entries> {
-    let (mut chunks, mut bytes) = (Vec::<Entries>::new(), 0);
+    let mut chunks = Vec::<Entries>::new();
+    let mut bytes = 0;
     for (key, value) in entries {
         let added = ENTRY_BYTES + key.len() + value.len();
         if let Some(chunk) = chunks

@@ -66,7 +66,8 @@ impl Coordinator {
 
     fn lock_info(&self, record: LockRecord, is_stale: bool) -> LockInfo {
         let now = self.clock.wall();
-        let (age, is_stuck) = (record.age(now), record.is_stuck(now));
+        let age = record.age(now);
+        let is_stuck = record.is_stuck(now);
         let LockRecord {
             held_key: HeldKey { key, holder },
             key_count,
@@ -131,7 +132,8 @@ impl Coordinator {
 
     /// Returns the closed timestamp of any replica of `span`. The replica has the writes or the locks of all commits up to that timestamp.
     async fn last_timestamp(&self, span: Span) -> Option<HybridTime> {
-        let (key, deadline) = (self.slot_keys.key_in(&span), self.short_deadline());
+        let key = self.slot_keys.key_in(&span);
+        let deadline = self.short_deadline();
         let read = || {
             self.query(
                 Query::Read {
@@ -210,7 +212,8 @@ impl Coordinator {
 
     /// Asks the primary again, because it may have returned since the plan. Discards writes without a decision only if the plan said so.
     async fn resolve_planned(&self, planned: &PlannedLock) -> Result<(), Error> {
-        let (held_key, deadline) = (planned.lock.held_key(), self.deadline());
+        let held_key = planned.lock.held_key();
+        let deadline = self.deadline();
         let of_quorum = self.retry(deadline, || self.abort_holder(&held_key, deadline));
         let of_survivor = self.retry(deadline, || {
             self.query_decision(&held_key.holder, Freshness::Any, deadline)

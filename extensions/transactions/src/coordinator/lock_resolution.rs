@@ -73,7 +73,8 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<LockOutcome, Error> {
         let abort_at = self.clock.now() + self.config.lock_timeout;
-        let (mut polls, mut freshness) = (0_u32, Freshness::Any);
+        let mut polls = 0_u32;
+        let mut freshness = Freshness::Any;
         loop {
             let mut verdict = self
                 .query_decision(&held_key.holder, Freshness::Any, deadline)

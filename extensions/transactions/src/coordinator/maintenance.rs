@@ -134,10 +134,8 @@ impl Coordinator {
                 .map(|(_, usage)| bytes(&usage.status))
                 .sum::<u64>()
         };
-        let (data, held) = (
-            sum(|status| status.data_bytes),
-            sum(|status| status.held_bytes),
-        );
+        let data = sum(|status| status.data_bytes);
+        let held = sum(|status| status.held_bytes);
         if !self
             .config
             .host_data_bytes_max
@@ -183,7 +181,8 @@ impl Coordinator {
 
     /// Collects the oldest history and outcomes of a partition until both are within `bytes_max`. One command removes a limited number.
     async fn trim(self: Arc<Self>, key: Bytes, bytes_max: u64) {
-        let (limits, deadline) = (self.config.limits(), self.short_deadline());
+        let limits = self.config.limits();
+        let deadline = self.short_deadline();
         let limits = Limits {
             history_bytes_max: limits.history_bytes_max.min(bytes_max),
             outcome_bytes_max: limits.outcome_bytes_max.min(bytes_max),

@@ -147,7 +147,8 @@ impl Outbox {
     /// Removes and returns the oldest resolutions for `group`, up to about `BATCH_BYTES_MAX`.
     pub(super) fn take(&self, group: GroupId) -> ResolutionBatch {
         let mut queues = lock(&self.queues);
-        let (mut batch, mut bytes) = (ResolutionBatch::default(), 0);
+        let mut batch = ResolutionBatch::default();
+        let mut bytes = 0;
         let Some(queue) = queues.by_group.get_mut(&group) else {
             return batch;
         };
@@ -313,7 +314,8 @@ mod tests {
 
     #[test]
     fn outbox_piggybacked_resolutions_wake_flush_task_once_per_delay() {
-        let (outbox, group) = (Outbox::default(), GroupId(1));
+        let outbox = Outbox::default();
+        let group = GroupId(1);
         let name = TransactionName {
             created_at: HybridTime::ZERO,
             nonce: 0,

@@ -113,7 +113,8 @@ impl Coordinator {
     /// Chooses the host for a transaction whose first contended key is `key`. Returns `None` if this coordinator has its own queues.
     pub(super) fn begin_remote_run(&self, key: &Bytes) -> Option<RemoteRun> {
         let host = self.route.turn_host(key)?;
-        let (clock, timeout) = (self.clock.clone(), self.config.lock_timeout * 2);
+        let clock = self.clock.clone();
+        let timeout = self.config.lock_timeout * 2;
         let channel = Channel {
             host,
             run: self.roll(),
@@ -179,7 +180,8 @@ impl Coordinator {
                 committed,
             })
         });
-        let (expires, handoff) = (self.clock.now() + claim.duration, oneshot::channel().0);
+        let expires = self.clock.now() + claim.duration;
+        let handoff = oneshot::channel().0;
         Ok(Some(Turn {
             ticket,
             expires,
@@ -199,7 +201,8 @@ impl Coordinator {
         let Some(mut run) = turns.remote.take() else {
             return self.run_attempt(proposal, turns, deadline).await;
         };
-        let (is_exclusive, accepted) = (turns.is_exclusive, self.accepted_time());
+        let is_exclusive = turns.is_exclusive;
+        let accepted = self.accepted_time();
         let action = TurnAction::Commit {
             proposal: Box::new(proposal.clone()),
             is_exclusive,

@@ -34,7 +34,8 @@ impl Coordinator {
 
     /// Divides `range` among the partitions of the current map.
     pub(crate) fn parts(&self, range: &KeyRange) -> Result<Vec<RangePart>, Error> {
-        let (mut cursor, mut parts) = (Cursor::new(range.clone()), Vec::new());
+        let mut cursor = Cursor::new(range.clone());
+        let mut parts = Vec::new();
         while let Some(part) = self.part_at(&mut cursor)? {
             cursor.advance(&part, None);
             parts.push(part);
@@ -55,9 +56,11 @@ impl Coordinator {
         let mut parts = self
             .retry(deadline, || std::future::ready(self.parts(range)))
             .await?;
-        let (mut results, mut tries) = (Vec::new(), 0);
+        let mut results = Vec::new();
+        let mut tries = 0;
         loop {
-            let (mut failed, mut errors) = (Vec::new(), Vec::new());
+            let mut failed = Vec::new();
+            let mut errors = Vec::new();
             for (result, part) in join_all(parts.iter().cloned().map(&work))
                 .await
                 .into_iter()
@@ -264,7 +267,8 @@ impl Coordinator {
         if view.moment() < timestamp {
             view = self.read_at(timestamp, keys, deadline).await?;
         }
-        let (timestamp, versions) = (view.moment(), view.into_versions());
+        let timestamp = view.moment();
+        let versions = view.into_versions();
         let mut reads = access_set
             .accesses
             .iter()
@@ -313,7 +317,8 @@ impl Coordinator {
         deadline: Time,
     ) -> Result<(), Error> {
         let send = |RangePart { keys, .. }| async move {
-            let (moment, scope) = (timestamp, scope.clone());
+            let moment = timestamp;
+            let scope = scope.clone();
             match self
                 .execute(
                     Step::ScopedHold {

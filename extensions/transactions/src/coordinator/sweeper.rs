@@ -27,8 +27,9 @@ const ABORTS_MAX: usize = 128;
 impl Coordinator {
     /// Runs a sweep every `lock_timeout`. Never returns.
     pub(crate) async fn sweep(self: Arc<Self>) {
-        let (mut suspects, mut sequences, mut jobs) =
-            (BTreeSet::new(), Sequences::new(), Jobs::default());
+        let mut suspects = BTreeSet::new();
+        let mut sequences = Sequences::new();
+        let mut jobs = Jobs::default();
         loop {
             sleep_until(&*self.clock, self.clock.now() + self.config.lock_timeout).await;
             if mutated("coordinator/nobody-sweeps") {
@@ -53,9 +54,11 @@ impl Coordinator {
         suspects: &BTreeSet<Attempt>,
         jobs: &mut Jobs,
     ) -> BTreeSet<Attempt> {
-        let (led, deadline) = (self.route.led(), self.deadline());
+        let led = self.route.led();
+        let deadline = self.deadline();
         let found = join_all(led.iter().map(|key| self.leftovers(key, deadline))).await;
-        let (mut seen, mut stuck) = (BTreeSet::new(), Vec::new());
+        let mut seen = BTreeSet::new();
+        let mut stuck = Vec::new();
         for (key, leftovers) in led.into_iter().zip(found) {
             if self.has_garbage(&leftovers) {
                 let this = self.clone();
@@ -107,7 +110,8 @@ impl Coordinator {
 
     /// Returns the unfinished work in the partition of `key`: all pages, or those that arrive before the deadline.
     async fn leftovers(&self, key: &Bytes, deadline: Time) -> Leftovers {
-        let (mut all, mut query) = (Leftovers::default(), Query::Leftovers(key.clone()));
+        let mut all = Leftovers::default();
+        let mut query = Query::Leftovers(key.clone());
         while let Ok(Answer::Leftovers(mut page)) =
             self.query(query, Freshness::Any, deadline).await
         {

@@ -94,7 +94,8 @@ impl Coordinator {
     /// Moves the anchor to the wall clock, unless the wall clock was stepped. Returns true if it was stepped.
     pub(super) fn refresh_anchor(&self) -> bool {
         let mut timing = lock(&self.timing);
-        let (wall, now) = (self.clock.wall(), self.clock.now());
+        let wall = self.clock.wall();
+        let now = self.clock.now();
         let is_stepped = self.substitute_for(wall, &timing).is_some();
         if !is_stepped {
             timing.anchor = (wall, now);

@@ -153,7 +153,8 @@ impl Turns {
                 turn.value.clone_from(&access.write);
             }
         }
-        let ((sent, is_sent), (committed, is_committed)) = (signal(), signal());
+        let (sent, is_sent) = signal();
+        let (committed, is_committed) = signal();
         let written = writes().map(|access| access.key.clone()).collect();
         let commit = Arc::new(PendingCommit {
             written,
@@ -317,8 +318,8 @@ impl Coordinator {
     async fn take_turns(&self, turns: &mut Turns, deadline: Time) -> Result<bool, Error> {
         turns.release_held();
         let duration = self.config.lock_timeout + turns.run_time_max.saturating_mul(2);
-        let (has_conflicted, started) =
-            (turns.conflicts > 0, deadline - self.config.request_deadline);
+        let has_conflicted = turns.conflicts > 0;
+        let started = deadline - self.config.request_deadline;
         turns.remote = turns
             .wanted
             .keys()

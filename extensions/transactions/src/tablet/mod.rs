@@ -130,7 +130,8 @@ impl Tablet {
                 prepared,
                 encoded_result,
             } => {
-                let (conditions, prepared) = (Conditions::default(), (prepared, Vec::new()));
+                let conditions = Conditions::default();
+                let prepared = (prepared, Vec::new());
                 self.commit(
                     CommitRequest {
                         attempt,
@@ -152,7 +153,8 @@ impl Tablet {
                 conditions,
                 prepared_ranges,
             } => {
-                let (conditions, prepared) = (*conditions, (prepared, prepared_ranges));
+                let conditions = *conditions;
+                let prepared = (prepared, prepared_ranges);
                 self.commit(
                     CommitRequest {
                         attempt,

@@ -94,7 +94,8 @@ impl RangeLocks {
 
     /// Cuts each lock at `at`, and returns the upper parts.
     pub(super) fn split_off(&mut self, at: &[u8]) -> Self {
-        let (at, mut upper) = (Key::from(at), Self::default());
+        let at = Key::from(at);
+        let mut upper = Self::default();
         for (holder, locks) in std::mem::take(&mut self.by_holder) {
             for RangeLock {
                 range: KeyRange { start, end },

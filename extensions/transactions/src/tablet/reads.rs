@@ -110,7 +110,8 @@ impl Tablet {
             rows: Vec::new(),
             resume: next_key(&part.range.start.0),
         };
-        let (mut visited, mut bytes) = (0, 0);
+        let mut visited = 0;
+        let mut bytes = 0;
         while visited < VISITED_KEYS_MAX
             && bytes < PAGE_BYTES_MAX
             && page.rows.len() < rows_max

@@ -141,11 +141,10 @@ impl Log {
     }
 
     fn commit(&mut self, attempt: &Attempt, accesses: &[Access], prepared: &[&str]) -> Reply {
-        let (attempt, accesses) = (attempt.clone(), accesses.to_vec());
-        let (prepared, encoded_result) = (
-            prepared.iter().map(|key| bytes(key)).collect(),
-            bytes("done"),
-        );
+        let attempt = attempt.clone();
+        let accesses = accesses.to_vec();
+        let prepared = prepared.iter().map(|key| bytes(key)).collect();
+        let encoded_result = bytes("done");
         self.step(Step::Commit {
             attempt,
             after: at(self.now),
@@ -208,16 +207,15 @@ fn read_at_timestamp_returns_version_of_own_key() {
 pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
     const KEYS: [&str; 5] = ["", "a", "a\0", "b", "c"];
     for seed in 0..20 {
-        let (mut log, mut random) = (Log::new(), Random::new(seed));
+        let mut log = Log::new();
+        let mut random = Random::new(seed);
         log.limits.history_bytes_max = [1000, u64::MAX][seed as usize % 2];
         let mut states: Vec<(HybridTime, BTreeMap<&str, Bytes>)> = vec![Default::default()];
         for step in 0..60 {
             log.now += random.below(100);
-            let (key, value, mut state) = (
-                *random.pick(&KEYS).unwrap(),
-                step.to_string(),
-                states[step].1.clone(),
-            );
+            let key = *random.pick(&KEYS).unwrap();
+            let value = step.to_string();
+            let mut state = states[step].1.clone();
             let access = if random.one_in(3) {
                 delete(key)
             } else {
@@ -231,7 +229,8 @@ pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
             tablet: log.tablet.split_off(b"a\0"),
             ..log.clone()
         };
-        let (mut halves, mut refused) = ([log, upper], 0);
+        let mut halves = [log, upper];
+        let mut refused = 0;
         for ((timestamp, state), key) in
             states.iter().flat_map(|state| KEYS.map(|key| (state, key)))
         {
@@ -261,7 +260,8 @@ pub(crate) fn read_after_collection_and_split_matches_model_or_fails() {
 
 #[test]
 fn close_timestamp_allows_reads_and_forbids_writes() {
-    let (mut log, timestamp) = (Log::new(), at(NOON + 5_000));
+    let mut log = Log::new();
+    let timestamp = at(NOON + 5_000);
     assert_eq!(log.row("a", Some(timestamp)), Err(Answer::Open));
     assert_eq!(
         log.step(Step::Close {
@@ -460,7 +460,8 @@ fn evicted_outcome_expires_its_name() {
 
 #[test]
 fn large_records_after_small_records_stay_within_limits() {
-    let (mut log, limit) = (Log::new(), 1 << 20);
+    let mut log = Log::new();
+    let limit = 1 << 20;
     (log.limits.history_bytes_max, log.limits.outcome_bytes_max) = (limit, limit);
     for _ in 0..8_000 {
         log.now += 1;
@@ -469,8 +470,11 @@ fn large_records_after_small_records_stay_within_limits() {
     let large = "x".repeat(TRANSACTION_BYTES_MAX / 2 - 8);
     for _ in 0..20 {
         log.now += 1;
-        let (attempt, after, accesses) = (log.attempt("a"), at(log.now), vec![put("a", &large)]);
-        let (prepared, encoded_result) = (Keys::new(), bytes(&large));
+        let attempt = log.attempt("a");
+        let after = at(log.now);
+        let accesses = vec![put("a", &large)];
+        let prepared = Keys::new();
+        let encoded_result = bytes(&large);
         committed(log.step(Step::Commit {
             attempt,
             after,
@@ -520,7 +524,8 @@ fn split_moves_locks_with_their_keys() {
 fn command_from_next_year_changes_nothing() {
     let mut log = Log::new();
     log.write(&[put("a", "1")]);
-    let (before, timestamp) = (log.tablet.clone(), at(NOON + YEAR_MS));
+    let before = log.tablet.clone();
+    let timestamp = at(NOON + YEAR_MS);
     let attempt = Attempt {
         name: TransactionName {
             created_at: timestamp,
@@ -629,7 +634,8 @@ pub(crate) fn prepared_insert_rejects_scan_of_its_range() {
     let [scanner, writer] = ["x", "y"].map(|primary| log.attempt(primary));
     log.prepare(&writer, &[put("m", "1")]);
     let mut scan = |end| {
-        let (attempt, conditions) = (scanner.clone(), scanned("c", end).into());
+        let attempt = scanner.clone();
+        let conditions = scanned("c", end).into();
         log.step(Step::PrepareIf {
             attempt,
             after: at(NOON),
@@ -665,8 +671,11 @@ fn queue_admits_only_first_ticket_and_still_validates_it() {
             values: vec![(bytes("a"), expected.map(bytes))],
             tickets,
         });
-        let (attempt, accesses, prepared) = (log.attempt("a"), vec![put("a", "1")], Keys::new());
-        let (encoded_result, prepared_ranges) = (Bytes::new(), Vec::new());
+        let attempt = log.attempt("a");
+        let accesses = vec![put("a", "1")];
+        let prepared = Keys::new();
+        let encoded_result = Bytes::new();
+        let prepared_ranges = Vec::new();
         let step = Step::CommitIf {
             attempt,
             after: at(NOON),
@@ -825,7 +834,9 @@ fn impediments_name_load_alarm_and_exhausted_holds_until_they_expire() {
 fn sample_state_1() -> (Log, Vec<Command>) {
     let mut log = Log::new();
     let [holding, decided] = ["x", "a"].map(|primary| log.attempt(primary));
-    let (key, keys, after) = (bytes("q"), Keys::from([bytes("a")]), at(NOON));
+    let key = bytes("q");
+    let keys = Keys::from([bytes("a")]);
+    let after = at(NOON);
     let load = |action| Step::Load {
         keys: keys.clone(),
         id: 5,
@@ -903,8 +914,9 @@ fn sample_state_1() -> (Log, Vec<Command>) {
 
 #[test]
 fn version_1_snapshot_and_commands_match_stored_bytes() {
-    let ((log, commands), mut written, mut restored) =
-        (sample_state_1(), Vec::new(), Tablet::default());
+    let (log, commands) = sample_state_1();
+    let mut written = Vec::new();
+    let mut restored = Tablet::default();
     assert!(
         commands
             .iter()
@@ -984,8 +996,9 @@ fn sample_state() -> (Log, Vec<Command>) {
 
 #[test]
 fn snapshot_round_trips_and_encoding_matches_released_bytes() {
-    let ((log, commands), mut written, mut restored) =
-        (sample_state(), Vec::new(), Tablet::default());
+    let (log, commands) = sample_state();
+    let mut written = Vec::new();
+    let mut restored = Tablet::default();
     log.tablet.snapshot_at(0).write_to(&mut written).unwrap();
     restored.restore_at(0, &mut written.as_slice()).unwrap();
     assert_eq!(restored, log.tablet);
@@ -1000,7 +1013,9 @@ fn snapshot_round_trips_and_encoding_matches_released_bytes() {
 
 #[test]
 fn apply_damaged_command_never_panics() {
-    let ((mut log, mut commands), mut random, mut applied) = (sample_state(), Random::new(1), 0);
+    let (mut log, mut commands) = sample_state();
+    let mut random = Random::new(1);
+    let mut applied = 0;
     commands.extend(sample_state_1().1);
     for _ in 0..6000 {
         let mut damaged = random

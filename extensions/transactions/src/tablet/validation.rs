@@ -151,7 +151,8 @@ impl Tablet {
         };
         let bytes =
             |key, value: Option<&Bytes>| value.map_or(0, |value| version_bytes(key, Some(value)));
-        let (mut added, mut removed) = (0, 0);
+        let mut added = 0;
+        let mut removed = 0;
         for access in accesses {
             if let Some(Write(value)) = &access.write {
                 added += bytes(&access.key, value.as_ref());
@@ -174,7 +175,8 @@ impl Tablet {
 
     /// Returns the keys of a failed attempt that would fail it again.
     pub(super) fn contended(&self, probes: Vec<Probe>, attempt: Option<u64>) -> Answer {
-        let (mut queued, mut changed) = (Vec::new(), Vec::new());
+        let mut queued = Vec::new();
+        let mut changed = Vec::new();
         for Probe {
             key,
             read,

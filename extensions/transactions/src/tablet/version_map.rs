@@ -51,7 +51,8 @@ impl VersionMap {
 
     /// Returns the first key, other than the lowest key, below which the newest versions take at least `bytes`; or else the highest key.
     pub(super) fn key_after(&self, bytes: u64) -> Option<&Bytes> {
-        let (mut below, mut found) = (0, None);
+        let mut below = 0;
+        let mut found = None;
         for (((key, _), write), (next, _)) in self.versions.iter().zip(self.versions.keys().skip(1))
         {
             if key != next {
@@ -167,7 +168,9 @@ mod tests {
 
     #[test]
     fn version_map_random_operations_match_model_and_encoding() {
-        let (mut map, mut model, mut prng) = (VersionMap::default(), ByKeyAndTime::new(), Prng(1));
+        let mut map = VersionMap::default();
+        let mut model = ByKeyAndTime::new();
+        let mut prng = Prng(1);
         for step in 1_000..9_000 {
             let key = Bytes::from(vec![(prng.roll() % 3) as u8]);
             let [now, earlier, old] = [0, prng.roll() % 20, prng.roll() % 500]

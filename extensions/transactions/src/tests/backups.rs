@@ -81,11 +81,13 @@ async fn take_repeatedly(
 
 /// Runs clients and backups, and checks all properties. Returns the results of the backups.
 fn simulate(scenario: Scenario, has_faults: bool) -> Result<Results, Violation> {
-    let (mut world, results) = (World::new(scenario), Arc::<Mutex<Results>>::default());
+    let mut world = World::new(scenario);
+    let results = Arc::<Mutex<Results>>::default();
     world.start_clients(if has_faults { 8 } else { 0 });
     for _ in 0..if has_faults { 2 } else { 1 } {
         for host in [1, HOSTS] {
-            let (state, results) = (world.shared_state.clone(), results.clone());
+            let state = world.shared_state.clone();
+            let results = results.clone();
             world.sim.spawn(host, move |app, process| {
                 take_repeatedly(app, process, state, results)
             });
@@ -128,7 +130,8 @@ fn backups_under_random_faults_keep_properties() {
 }
 
 fn restore(world: &mut World, summary: &Summary, bytes: &[u8]) -> Result<Restored, Error> {
-    let (summary, bytes) = (summary.clone(), Cursor::new(bytes.to_vec()));
+    let summary = summary.clone();
+    let bytes = Cursor::new(bytes.to_vec());
     world.on(2, async move |app| {
         app.table
             .restore_through(&app.partitions.unwrap().admin(), &summary, bytes)
@@ -235,10 +238,8 @@ pub(super) fn names_of_earlier_clients_commit_nothing_after_restore() {
     let backup = source.sim.call(1, async |app, process| {
         take(&app, &process, Duration::ZERO).await
     });
-    let ((summary, bytes), mut target) = (
-        backup.unwrap().unwrap(),
-        World::new(Scenario::new(Backend::Raft, 5)),
-    );
+    let (summary, bytes) = backup.unwrap().unwrap();
+    let mut target = World::new(Scenario::new(Backend::Raft, 5));
     restore(&mut target, &summary, &bytes).unwrap();
     let names = source.shared_state.lock().unwrap().names.clone();
     assert!(!names.is_empty());
@@ -263,7 +264,8 @@ fn load_that_another_caller_has_begun_again_does_not_finish() {
     let mut world = World::new(Scenario::new(Backend::Raft, 3));
     let entry = |list_key| (key(list_key).to_vec().into(), Bytes::from_static(&[0]));
     let finished = world.on(1, async move |app| {
-        let (load, timestamp) = (app.table.bulk_load(7), app.table.now());
+        let load = app.table.bulk_load(7);
+        let timestamp = app.table.now();
         load.begin(timestamp).await?;
         load.write([entry(0)]).await?;
         // The operator begins again while the first caller is stalled.

@@ -24,7 +24,8 @@ async fn overwrite(table: Table, number: u64) -> Option<HybridTime> {
 /// Runs one seed with command faults. Returns the number of views checked.
 fn overwrite_under_faults(seed: u64) -> usize {
     let scenario = Scenario::new(Backend::Model, seed);
-    let (mut world, mut random) = (World::new(scenario), Random::new(seed));
+    let mut world = World::new(scenario);
+    let mut random = Random::new(seed);
     (
         world.command_faults().one_in,
         world.command_faults().crashes_one_in,

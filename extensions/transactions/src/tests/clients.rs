@@ -438,10 +438,8 @@ impl Client {
 
     /// Holds a timestamp, and scans at that timestamp when the history may have been collected.
     async fn read_held(&mut self) {
-        let (keys, number) = (
-            self.some_keys(3),
-            self.record_start(Some(self.process.stamp()), Vec::new()),
-        );
+        let keys = self.some_keys(3);
+        let number = self.record_start(Some(self.process.stamp()), Vec::new());
         let Ok(hold) = self.table.hold(range_of(&keys)).await else {
             return;
         };

@@ -130,7 +130,8 @@ fn jump_a_majority(world: &mut World, bound: Option<Duration>) -> u64 {
             .hosts()
             .to_vec()
     };
-    let (first, other) = (hosts(0), hosts(4));
+    let first = hosts(0);
+    let other = hosts(4);
     let outsider = *first.iter().find(|host| !other.contains(host)).unwrap();
     let wrong = [
         outsider,

@@ -25,7 +25,8 @@ fn run_clients(
     duration: Duration,
     keys: fn(u64, u64) -> Vec<String>,
 ) -> Vec<Ended> {
-    let (results, start) = (Arc::new(Mutex::new(Vec::new())), world.sim.now());
+    let results = Arc::new(Mutex::new(Vec::new()));
+    let start = world.sim.now();
     for client in 0..clients {
         let results = results.clone();
         world
@@ -105,7 +106,8 @@ fn run_remote_clients(
         };
         let remotes: Vec<Table> = (0..tables).map(remote).collect();
         let client = async |client: u64| {
-            let (table, mut results) = (&remotes[(client % tables) as usize], Vec::new());
+            let table = &remotes[(client % tables) as usize];
+            let mut results = Vec::new();
             for round in 0..rounds {
                 let keys = keys(client, round);
                 let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
@@ -348,7 +350,8 @@ fn hot_keys_in_opposite_orders_do_not_deadlock() {
 #[test]
 fn hot_key_with_a_coordinator_for_each_client_commits_all() {
     let mut world = world(Backend::Model);
-    let (model, config) = (world.model.clone(), world.scenario.config());
+    let model = world.model.clone();
+    let config = world.scenario.config();
     let results = world.sim.call(1, async move |_, process| {
         let client = async |client: u64| {
             let config = config

@@ -153,10 +153,8 @@ pub(super) struct FaultyRoute {
 
 impl FaultyRoute {
     fn choose_fault(&self, command: &Command) -> Option<CommandFault> {
-        let (mut command_faults, mut random) = (
-            self.command_faults.lock().unwrap(),
-            self.random.lock().unwrap(),
-        );
+        let mut command_faults = self.command_faults.lock().unwrap();
+        let mut random = self.random.lock().unwrap();
         command_faults.sent += 1;
         command_faults
             .mechanisms

@@ -120,7 +120,8 @@ impl History {
                 Property::Once,
                 message,
             )?;
-            let (is_everywhere, is_nowhere) = (!counts.contains(&0), !counts.contains(&1));
+            let is_everywhere = !counts.contains(&0);
+            let is_nowhere = !counts.contains(&1);
             require(
                 is_everywhere || (is_nowhere && operation.responses.is_empty()),
                 Property::Atomic,
@@ -331,7 +332,8 @@ fn checker_each_anomaly_violates_its_property() {
             .err()
             .map(|Violation(property, _)| property)
     };
-    let (empty, none) = (Some(&[][..]), [None, None]);
+    let empty = Some(&[][..]);
+    let none = [None, None];
     let both = completed_operation(1, 2, none, &[0, 1]);
     assert_eq!(
         violated_property(

@@ -26,7 +26,8 @@ pub(super) fn history_and_outcomes_stay_within_host_budget_after_splits() {
         retention_factor: 1000,
         ..Scenario::new(Backend::Model, 1)
     };
-    let (mut world, mut highest) = (World::new(scenario), 0);
+    let mut world = World::new(scenario);
+    let mut highest = 0;
     for round in 0..300_u32 {
         let list_key = (round % u32::from(KEYS)) as u8;
         if round % 25 == 0 {
@@ -48,7 +49,8 @@ pub(super) fn history_and_outcomes_stay_within_host_budget_after_splits() {
 #[test]
 fn full_host_rejects_growth_until_data_is_deleted_or_host_is_gone() {
     let mut world = world(Backend::Model);
-    let (model, config) = (world.model.clone(), world.scenario.config());
+    let model = world.model.clone();
+    let config = world.scenario.config();
     let limited = config
         .clone()
         .seed(Some(1))
@@ -80,7 +82,8 @@ fn full_host_rejects_growth_until_data_is_deleted_or_host_is_gone() {
 #[test]
 fn reader_whose_hold_would_fill_host_loses_hold_and_writes_continue() {
     let mut world = world(Backend::Model);
-    let (model, config) = (world.model.clone(), world.scenario.config());
+    let model = world.model.clone();
+    let config = world.scenario.config();
     let limited = config
         .clone()
         .seed(Some(1))

@@ -38,11 +38,9 @@ use self::world::{Backend, Report, Scenario, World, simulate};
 
 fn scenario(backend: Backend, seed: u64) -> Scenario {
     let clocks_exceed_bound = backend != Backend::Model && seed % 4 == 3;
-    let (is_bounded, is_hashed, retention_bytes_max) = (
-        seed % 2 == 1,
-        seed % 5 == 2,
-        (seed % 3 == 1).then_some(8 << 10),
-    );
+    let is_bounded = seed % 2 == 1;
+    let is_hashed = seed % 5 == 2;
+    let retention_bytes_max = (seed % 3 == 1).then_some(8 << 10);
     Scenario {
         is_bounded,
         is_hashed,
@@ -58,10 +56,8 @@ fn run_checked(scenario: Scenario) -> Report {
 }
 
 fn assert_enough_commits(reports: &[Report]) {
-    let (commits, runs) = (
-        reports.iter().map(|report| report.commits).sum::<usize>(),
-        reports.len(),
-    );
+    let commits = reports.iter().map(|report| report.commits).sum::<usize>();
+    let runs = reports.len();
     println!("{commits} commits in {runs} runs");
     assert!(
         commits >= 10 * runs,

@@ -47,10 +47,12 @@ impl Model {
     }
 
     pub(super) fn split(&self, at: &[u8]) {
-        let (start, mut groups) = (self.start_of(at), self.0.lock().unwrap());
+        let start = self.start_of(at);
+        let mut groups = self.0.lock().unwrap();
         if *start != *at {
             let lower = groups.get_mut(&start).unwrap();
-            let (tablet, earlier) = (lower.tablet.split_off(at), lower.earlier.clone());
+            let tablet = lower.tablet.split_off(at);
+            let earlier = lower.earlier.clone();
             let upper = Group {
                 tablet,
                 earlier,
@@ -118,10 +120,8 @@ impl Model {
     }
 
     pub(super) fn route(&self, process: &Process) -> ModelRoute {
-        let (map, random) = (
-            Mutex::new(self.starts()),
-            Mutex::new(process.random("route")),
-        );
+        let map = Mutex::new(self.starts());
+        let random = Mutex::new(process.random("route"));
         ModelRoute {
             model: self.clone(),
             host: process.id(),
@@ -230,10 +230,8 @@ impl Route for ModelRoute {
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<Reply, Error>> {
         async move {
             self.simulate_latency().await;
-            let (keys, now) = (
-                command.keys().cloned().collect::<Vec<_>>(),
-                self.process.now(),
-            );
+            let keys = command.keys().cloned().collect::<Vec<_>>();
+            let now = self.process.now();
             if self.with_group(&keys, false, |group| group.is_silent) == Ok(true) {
                 return pending().await;
             }

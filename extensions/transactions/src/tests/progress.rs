@@ -62,11 +62,13 @@ pub(super) fn abandon_ticket(world: &mut World, ticket: u64) {
 
 /// Runs a long transaction against a writer on each host, behind the ticket of a dead coordinator.
 pub(super) fn check_progress(world: &mut World, scenario: Scenario) -> Result<(), Violation> {
-    let (time_unit, is_over) = (scenario.time_unit(), Arc::new(AtomicBool::new(false)));
+    let time_unit = scenario.time_unit();
+    let is_over = Arc::new(AtomicBool::new(false));
     let results = Arc::new(std::sync::Mutex::new(Vec::new()));
     abandon_ticket(world, 1);
     for host in 1..=HOSTS {
-        let (is_over, results) = (is_over.clone(), results.clone());
+        let is_over = is_over.clone();
+        let results = results.clone();
         world.sim.spawn(host, async move |app, process| {
             while !is_over.load(Ordering::Relaxed) {
                 let result = increment(&app.table, &process, &[HOT], Duration::ZERO).await;

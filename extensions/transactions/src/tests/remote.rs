@@ -143,10 +143,8 @@ async fn named_transaction_of_two_remote_tables_commits_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_only_client_reads_past_lock_of_dead_client() {
     let members = start().await;
-    let (writer, reader) = (
-        connect(&members, Permission::Write).await,
-        connect(&members, Permission::Read).await,
-    );
+    let writer = connect(&members, Permission::Write).await;
+    let reader = connect(&members, Permission::Read).await;
     increment(&writer).await.unwrap();
     // A client locks "z" for a transaction whose primary is "a", and dies.
     let dying = builder(&members, Permission::Write)
@@ -179,7 +177,8 @@ async fn read_only_client_reads_past_lock_of_dead_client() {
         reader.read_at(reader.now(), ["z"]).await.unwrap().get("z"),
         Ok(Some(1_u64))
     );
-    let (mut scan, mut count) = (reader.scan(KeyRange::all()).await.unwrap(), 0);
+    let mut scan = reader.scan(KeyRange::all()).await.unwrap();
+    let mut count = 0;
     while let Some(page) = scan.next_page().await.unwrap() {
         count += page.len();
     }
@@ -361,7 +360,9 @@ async fn request_for_turn_is_granted_only_to_writer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn remote_restore_needs_permission_to_administer() {
-    let (source, target, mut backup) = (start().await, start().await, Vec::new());
+    let source = start().await;
+    let target = start().await;
+    let mut backup = Vec::new();
     let table = connect(&source, Permission::Administer).await;
     increment(&table).await.unwrap();
     table.backup(&mut backup).await.unwrap();
@@ -384,8 +385,10 @@ async fn remote_resolution_of_locks_needs_permission_to_administer() {
     let members = start().await;
     let writer = connect(&members, Permission::Write).await;
     increment(&writer).await.unwrap();
-    let (holder, age) = (writer.name("a"), Duration::ZERO);
-    let (key, primary) = ("z".into(), "a".into());
+    let holder = writer.name("a");
+    let age = Duration::ZERO;
+    let key = "z".into();
+    let primary = "a".into();
     let lock = LockInfo {
         key,
         key_count: 1,
@@ -421,11 +424,11 @@ async fn remote_resolution_of_locks_needs_permission_to_administer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn name_in_restored_backup_does_not_commit_again() {
-    let (source, target, mut backup) = (start().await, start().await, Vec::new());
-    let (old, new) = (
-        connect(&source, Permission::Administer).await,
-        connect(&target, Permission::Administer).await,
-    );
+    let source = start().await;
+    let target = start().await;
+    let mut backup = Vec::new();
+    let old = connect(&source, Permission::Administer).await;
+    let new = connect(&target, Permission::Administer).await;
     let name = old.name("a");
     old.transact_as(&name, async |transaction| transaction.put("a", 1_u64))
         .await

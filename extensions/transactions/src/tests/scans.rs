@@ -48,7 +48,8 @@ fn scan_during_splits_and_writes_returns_its_snapshot_in_bounded_pages() {
             .for_each(|(_, value)| *value = vec![7; 300 << 10].into());
         load(&app.table, expected.clone()).await;
         let hold = app.table.hold(KeyRange::all()).await.unwrap();
-        let (mut scan, mut found) = (hold.scan(), Vec::new());
+        let mut scan = hold.scan();
+        let mut found = Vec::new();
         while let Some(page) = scan.next_page().await.unwrap().map(raw) {
             let bytes: usize = page.iter().map(|(_, value)| value.len()).sum();
             assert!(
@@ -139,7 +140,8 @@ fn runs_with_concurrent_insert(inserted: &'static str, writes: bool) -> u32 {
             .await
             .unwrap();
         app.table.read(["f", "k"]).await.unwrap();
-        let (runs, table) = (Arc::new(AtomicU32::new(0)), app.table.clone());
+        let runs = Arc::new(AtomicU32::new(0));
+        let table = app.table.clone();
         let work = app.table.transact(async move |t| {
             let found = t.scan(KeyRange::new("e", "z"), 2).await?.len();
             if found == 2 && runs.fetch_add(1, Ordering::Relaxed) == 0 {
@@ -176,7 +178,8 @@ pub(super) fn insert_after_scan_is_invisible_to_later_reads_of_the_run() {
         let seen = world(Backend::Model)
             .sim
             .call(1, async move |app, process| {
-                let (runs, table) = (Arc::new(AtomicU32::new(0)), app.table.clone());
+                let runs = Arc::new(AtomicU32::new(0));
+                let table = app.table.clone();
                 let work = app.table.transact(async move |t| {
                     let first = t.scan(KeyRange::new("e", "z"), 9).await?.len();
                     if runs.fetch_add(1, Ordering::Relaxed) == 0 {
@@ -230,8 +233,10 @@ fn held_bytes(world: &mut World) -> u64 {
 
 #[test]
 pub(super) fn hold_outlasts_history_and_its_lease_until_its_host_dies() {
-    let (mut world, expected) = (world(Backend::Model), entries(24, 10));
-    let (lease, loaded) = (world.scenario.config().lease(), expected.clone());
+    let mut world = world(Backend::Model);
+    let expected = entries(24, 10);
+    let lease = world.scenario.config().lease();
+    let loaded = expected.clone();
     let (unheld, hold) = world.on(2, async |app| {
         load(&app.table, loaded).await;
         let hold = app.table.hold(KeyRange::all()).await.unwrap();
@@ -321,7 +326,8 @@ fn bulk_load_is_invisible_until_finished_and_advances_clock() {
         world.sim.app(1).unwrap().table.now().wall().0 + 3_600_000,
     ));
     world.on(1, async move |app| {
-        let (load, other) = (app.table.bulk_load(7), app.table.bulk_load(8));
+        let load = app.table.bulk_load(7);
+        let other = app.table.bulk_load(8);
         let is_refused = |result| matches!(result, Err(Error::Refused { .. }));
         assert!(is_refused(load.write(entries(12, 1)).await));
         other.begin(HybridTime::ZERO).await.unwrap();
@@ -346,7 +352,8 @@ fn bulk_load_is_invisible_until_finished_and_advances_clock() {
         assert!(is_refused(load.abort().await) && is_refused(other.begin(backup_time).await));
     });
     world.on(2, async move |app| {
-        let (mut expected, load) = (entries(12, 1), app.table.bulk_load(7));
+        let mut expected = entries(12, 1);
+        let load = app.table.bulk_load(7);
         let (deleted, _) = expected.remove(3);
         app.table
             .transact(async move |t| t.delete(deleted))

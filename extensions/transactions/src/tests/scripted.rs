@@ -102,7 +102,8 @@ fn commit_sends_one_command_per_partition_and_idle_table_none() {
 }
 
 fn crash_at_each_step(backend: Backend) {
-    let (mut world, mut expected) = (world(backend), Vec::new());
+    let mut world = world(backend);
+    let mut expected = Vec::new();
     let steps: [fn(&Command) -> bool; 4] = [is_prepare, is_commit, is_finish, is_settle];
     let crashes = steps.into_iter().flat_map(|step| {
         [
@@ -112,12 +113,11 @@ fn crash_at_each_step(backend: Backend) {
     });
     for (number, (step, crash)) in (0..).zip(crashes) {
         // Each host crashes twice, so the primary's leader crashes too.
-        let (victim, other) = (
-            u64::from(number) % HOSTS + 1,
-            u64::from(number + 1) % HOSTS + 1,
-        );
+        let victim = u64::from(number) % HOSTS + 1;
+        let other = u64::from(number + 1) % HOSTS + 1;
         let name = world.on(other, |app| async move { app.table.name(key(0)) });
-        let (plan, sent) = (Plan::appending(number, &PARTITION_KEYS), Some(name.clone()));
+        let plan = Plan::appending(number, &PARTITION_KEYS);
+        let sent = Some(name.clone());
         inject_once(&world, crash, step);
         world
             .sim
@@ -130,7 +130,8 @@ fn crash_at_each_step(backend: Backend) {
         );
         world.sim.kill(victim);
 
-        let (before, has_committed) = (same_lists(&PARTITION_KEYS, &expected), number >= 3);
+        let before = same_lists(&PARTITION_KEYS, &expected);
+        let has_committed = number >= 3;
         expected.push(number);
         let seen = world.read(other, PARTITION_KEYS).unwrap();
         assert_eq!(
@@ -356,7 +357,8 @@ fn clock_bound_wait_tolerates_skew_and_fails_without_bound() {
         is_bounded: true,
         ..Scenario::new(Backend::Raft, 1)
     });
-    let (bound, skew) = (Some(BOUND * 10), BOUND.as_millis() as i64 * 10);
+    let bound = Some(BOUND * 10);
+    let skew = BOUND.as_millis() as i64 * 10;
     world.sim.set_wall(1, skew, bound);
     world.sim.set_wall(2, -skew, bound);
     append(&mut world, 1, 1, &PARTITION_KEYS).unwrap();
@@ -505,7 +507,8 @@ pub(super) fn named_transaction_too_large_or_unencodable_withdraws_name() {
         .flat_map(|flaw| [(flaw, false), (flaw, true)])
     {
         let name = world.sim.app(1).unwrap().table.name("a");
-        let (sent, delayed_commit) = (name.clone(), Arc::new(Mutex::new(None)));
+        let sent = name.clone();
+        let delayed_commit = Arc::new(Mutex::new(None));
         let captured = delayed_commit.clone();
         world.command_faults().script = Some(Box::new(move |command| {
             is_commit(command)
@@ -522,7 +525,8 @@ pub(super) fn named_transaction_too_large_or_unencodable_withdraws_name() {
         world.command_faults().script = None;
         let late = delayed_commit.lock().unwrap().take().unwrap();
         let (ended, reply) = world.on(2, async move |app| {
-            let (route, early) = (app.route.clone(), late.clone());
+            let route = app.route.clone();
+            let early = late.clone();
             let work = async move |t: &mut Transaction| {
                 if arrives_during {
                     route.propose(early).await.unwrap();

@@ -40,7 +40,8 @@ fn busy_world() -> World {
 /// segment, right after the log has started a new segment.
 fn find_rotation() -> Option<(usize, u64)> {
     let mut world = busy_world();
-    let ((disk, plan), (reader, reads)) = (world.disks[HOST as usize - 1].clone(), mpsc::channel());
+    let (disk, plan) = world.disks[HOST as usize - 1].clone();
+    let (reader, reads) = mpsc::channel();
     plan.listen(move |operation, _| {
         if operation == Operation::Read {
             let _ = reader.send(());
@@ -52,7 +53,8 @@ fn find_rotation() -> Option<(usize, u64)> {
             .find(|name| name.strip_suffix(".wal").is_some())
     };
     (0..30_000).find_map(|steps| {
-        let (before, began) = (oldest(), disk.counts().operations);
+        let before = oldest();
+        let began = disk.counts().operations;
         world.sim.run_for(STEP);
         let has_rotated = reads.try_iter().count() > 0 && oldest() != before;
         has_rotated.then(|| (steps, disk.counts().operations - began))

@@ -64,10 +64,8 @@ fn locks_after(world: &mut World, after: Attempt) -> usize {
 
 #[test]
 pub(super) fn sweeper_dead_primary_delays_only_its_own_locks() {
-    let (mut world, lock_timeout) = (
-        world(Backend::Model),
-        Scenario::new(Backend::Model, 0).time_unit(),
-    );
+    let mut world = world(Backend::Model);
+    let lock_timeout = Scenario::new(Backend::Model, 0).time_unit();
     world.model.set_silent(&key(4), true);
     let newest = abandon(&mut world, 4, LEFTOVERS_MAX + 2);
     // Repeats at different points of the sweeper's wait for the unavailable primary.

@@ -55,11 +55,9 @@ impl SimulatedTurnHost {
     }
 
     async fn exchange(&self, request: TurnRequest) -> Result<TurnResponse, Error> {
-        let (process, host, fault) = (
-            self.route.process.clone(),
-            self.host.clone(),
-            self.choose_fault(),
-        );
+        let process = self.route.process.clone();
+        let host = self.host.clone();
+        let fault = self.choose_fault();
         let mechanism = match (&request.action, fault) {
             (TurnAction::Commit { .. }, None) => Some(Mechanism::HostedCommit),
             (TurnAction::Commit { .. }, Some(RequestFault::LoseResponse)) => {

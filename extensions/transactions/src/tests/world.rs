@@ -170,10 +170,8 @@ impl Scenario {
     }
 
     pub(super) fn config(self) -> TableConfig {
-        let (config, retention) = (
-            TableConfig::default(),
-            self.time_unit() * self.retention_factor,
-        );
+        let config = TableConfig::default();
+        let retention = self.time_unit() * self.retention_factor;
         let bytes_max = self
             .retention_bytes_max
             .unwrap_or(config.host_retention_bytes_max);
@@ -205,7 +203,8 @@ impl World {
         let mut setup = Setup::new(scenario.seed, HOSTS);
         setup.wall_bound = scenario.is_bounded.then_some(BOUND);
         setup.fault_duration_max = scenario.time_unit() * 10;
-        let (model, command_faults) = (Model::new(), Arc::<Mutex<CommandFaults>>::default());
+        let model = Model::new();
+        let command_faults = Arc::<Mutex<CommandFaults>>::default();
         let shared_state = Arc::new(Mutex::new(ClientState::default()));
         shared_state.lock().unwrap().is_over = true;
         CUTS.iter().for_each(|cut| model.split(&key(*cut)));
@@ -346,11 +345,9 @@ impl World {
             20
         };
         for host in 1..=HOSTS {
-            let (shared_state, fault_state, scenario) = (
-                self.shared_state.clone(),
-                self.fault_state.clone(),
-                self.scenario,
-            );
+            let shared_state = self.shared_state.clone();
+            let fault_state = self.fault_state.clone();
+            let scenario = self.scenario;
             self.sim.spawn(host, move |app, process| async move {
                 spawn_clients(&app.table, &process, &shared_state, &fault_state, scenario);
             });
@@ -359,7 +356,8 @@ impl World {
 
     /// Runs for `units` time units with faults, splits and moves.
     pub(super) fn run_with_faults(&mut self, units: u32) -> Report {
-        let (mut report, scenario) = (Report::default(), self.scenario);
+        let mut report = Report::default();
+        let scenario = self.scenario;
         let time_unit = scenario.time_unit();
         if scenario.backend == Backend::Model {
             for _ in 0..units {
@@ -371,12 +369,11 @@ impl World {
             }
             return report;
         }
-        let (random, command_faults) = (&mut self.random, &self.command_faults);
+        let random = &mut self.random;
+        let command_faults = &self.command_faults;
         let meanwhile = |sim: &mut Simulation<App>| {
-            let (at, host) = (
-                random.pick(&split_keys()).unwrap().clone(),
-                random.between(1, HOSTS),
-            );
+            let at = random.pick(&split_keys()).unwrap().clone();
+            let host = random.between(1, HOSTS);
             match random.below(8) {
                 0 | 1 => drop(sim.spawn(host, async move |app, _| {
                     app.partitions?.split(&at[..]).await.ok()
@@ -510,12 +507,10 @@ fn spawn_clients(
         return;
     }
     for name in ["first client", "second client"] {
-        let (table, shared_state, fault_state, random) = (
-            table.clone(),
-            shared_state.clone(),
-            fault_state.clone(),
-            process.random(name),
-        );
+        let table = table.clone();
+        let shared_state = shared_state.clone();
+        let fault_state = fault_state.clone();
+        let random = process.random(name);
         let pause_max = if scenario.backend == Backend::Model {
             scenario.time_unit()
         } else {

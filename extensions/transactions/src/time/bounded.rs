@@ -57,7 +57,9 @@ impl BoundedClock {
 
     /// Reports that the wall clock is now within `error` of the true time.
     pub fn report(&self, error: Duration) {
-        let (before, wall, after) = (self.clock.now(), self.clock.wall(), self.clock.now());
+        let before = self.clock.now();
+        let wall = self.clock.wall();
+        let after = self.clock.now();
         *self.last_report() = Some(Report {
             before,
             after,
@@ -87,8 +89,11 @@ impl Clock for BoundedClock {
 
     fn wall_bound(&self) -> Option<WallInterval> {
         let report = (*self.last_report())?;
-        let (before, wall, after) = (self.clock.now(), self.clock.wall(), self.clock.now());
-        let (least, most) = (before.since(report.after), after.since(report.before));
+        let before = self.clock.now();
+        let wall = self.clock.wall();
+        let after = self.clock.now();
+        let least = before.since(report.after);
+        let most = after.since(report.before);
         // A slow clock has counted less than the elapsed time, so its error is a larger fraction of its reading.
         let rate = 1_000_000_u32.checked_sub(self.drift_ppm_max)?;
         let drift = most.checked_mul(self.drift_ppm_max)?.checked_div(rate)?;

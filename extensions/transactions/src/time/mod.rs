@@ -30,7 +30,8 @@ pub(crate) async fn within<T>(
     deadline: Time,
     work: impl Future<Output = T>,
 ) -> Option<T> {
-    let (mut work, mut over) = (pin!(work), pin!(sleep_until(clock, deadline)));
+    let mut work = pin!(work);
+    let mut over = pin!(sleep_until(clock, deadline));
     poll_fn(|cx| match work.as_mut().poll(cx) {
         Poll::Ready(done) => Poll::Ready(Some(done)),
         Poll::Pending => over.as_mut().poll(cx).map(|()| None),

@@ -60,11 +60,15 @@ impl Timer for ManualClock {
 
 /// Lets 5 processes exchange timestamps in random order. Returns each tick with the true time.
 fn gossip(seed: u64, wall: impl Fn(u64, &mut Random) -> LogTime) -> Vec<(HybridTime, u64)> {
-    let (mut random, mut clocks) = (Random::new(seed), [HybridClock::default(); 5]);
-    let (mut in_flight, mut ticks) = (Vec::new(), Vec::new());
+    let mut random = Random::new(seed);
+    let mut clocks = [HybridClock::default(); 5];
+    let mut in_flight = Vec::new();
+    let mut ticks = Vec::new();
     for step in 0..500 {
-        let (clock, now) = (&mut clocks[random.below(5) as usize], NOON + step / 4);
-        let (wall, mut cause) = (wall(now, &mut random), clock.last());
+        let clock = &mut clocks[random.below(5) as usize];
+        let now = NOON + step / 4;
+        let wall = wall(now, &mut random);
+        let mut cause = clock.last();
         if !in_flight.is_empty() && random.one_in(2) {
             let sent = in_flight.swap_remove(random.below(in_flight.len() as u64) as usize);
             clock.observe(sent, wall, AHEAD_MAX).unwrap();
@@ -123,7 +127,8 @@ fn hybrid_time_counter_overflow_carries() {
 
 #[test]
 fn observe_time_from_next_year_fails_without_effect() {
-    let (mut clock, wall) = (HybridClock::default(), LogTime(NOON));
+    let mut clock = HybridClock::default();
+    let wall = LogTime(NOON);
     let next_year = LogTime(NOON + YEAR.as_millis() as u64);
     let time = clock.peek(next_year);
     assert_eq!(
@@ -147,12 +152,11 @@ fn observe_time_from_next_year_fails_without_effect() {
 fn bounded_clock_under_drift_contains_true_time() {
     let mut random = Random::new(1);
     for _ in 0..2000 {
-        let (manual, error_us) = (ManualClock::new(), random.below(5_000));
+        let manual = ManualClock::new();
+        let error_us = random.below(5_000);
         let clock = BoundedClock::new(manual.clone(), 100_000, YEAR);
-        let (true_us, rate_permille) = (
-            NOON * 1000 + random.below(1000),
-            [900, 1000, 1100][random.below(3) as usize],
-        );
+        let true_us = NOON * 1000 + random.below(1000);
+        let rate_permille = [900, 1000, 1100][random.below(3) as usize];
         let wall_us = [true_us - error_us, true_us + error_us][random.below(2) as usize];
         manual.set(Duration::ZERO, wall_us / 1000);
         clock.report(Duration::from_micros(error_us));

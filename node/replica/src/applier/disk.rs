@@ -156,7 +156,9 @@ impl AnyApplier {
             .disk
             .as_ref()
             .is_some_and(|disk| disk.base_bytes.is_none());
-        let (mut work, mut result, first) = (Some(work), None, self.applied.next());
+        let mut work = Some(work);
+        let mut result = None;
+        let first = self.applied.next();
         let committed = catch_panic(|| {
             database.commit(version.machine, &mut |transaction| {
                 let work = work
@@ -183,7 +185,8 @@ impl AnyApplier {
 
     /// Returns the records that have changed since entry `first`.
     fn records(&mut self, first: Index) -> Result<Records, Failure> {
-        let (mut records, changes) = (Records::new(), self.sessions.take_journal());
+        let mut records = Records::new();
+        let changes = self.sessions.take_journal();
         let Some(disk) = self.disk.as_deref_mut() else {
             return Ok(records);
         };
@@ -310,10 +313,8 @@ impl AnyApplier {
             // The log is about to be compacted up to the snapshot.
             return self.flush();
         }
-        let (initial, cluster) = (
-            header.origin.and_then(|it| it.initial),
-            header.origin.map(|it| it.id),
-        );
+        let initial = header.origin.and_then(|it| it.initial);
+        let cluster = header.origin.map(|it| it.id);
         let is_initial = initial.is_some_and(|it| {
             it.index == mark.index && Some(it.content) == database.initial_digest()
         });

@@ -71,10 +71,8 @@ impl AnyApplier {
 
     /// Adopts the origin of a snapshot. Fails if the node already has another cluster ID.
     pub(super) fn accept_origin(&self, snapshot_origin: Origin) -> Result<(), Failure> {
-        let (log_id, snapshot_id) = (
-            self.origin.get_or_init(|| snapshot_origin).id,
-            snapshot_origin.id,
-        );
+        let log_id = self.origin.get_or_init(|| snapshot_origin).id;
+        let snapshot_id = snapshot_origin.id;
         if log_id == snapshot_id {
             return Ok(());
         }
@@ -123,7 +121,8 @@ impl AnyApplier {
         self.control.put(&mut extension);
         self.skipped.encode(&mut extension);
         put_commands_end(self.commands_end, &mut extension);
-        let (extension, is_on_disk) = (extension.freeze(), self.disk.is_some());
+        let extension = extension.freeze();
+        let is_on_disk = self.disk.is_some();
         SnapshotHeader {
             origin,
             extension,

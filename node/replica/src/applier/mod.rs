@@ -285,7 +285,8 @@ impl AnyApplier {
 
     /// Passes the agreed version to the state machine, unless it is 0, which every state machine starts with.
     fn announce_version(&mut self) -> Result<(), Failure> {
-        let (machine, version) = (&mut self.machine, self.version.machine);
+        let machine = &mut self.machine;
+        let version = self.version.machine;
         if version == 0 {
             return Ok(());
         }
@@ -603,7 +604,8 @@ struct Extension {
 impl Extension {
     /// Decodes the extension of the snapshot of entry `index`.
     fn decode(header: &SnapshotHeader, index: Index) -> Result<Self, Failure> {
-        let (mut control, mut skipped) = (ControlState::default(), Skipped::after(index));
+        let mut control = ControlState::default();
+        let mut skipped = Skipped::after(index);
         let mut from = header.extension.clone();
         if !from.is_empty() {
             let cut_short = || Failure("the header of the snapshot is cut short".to_owned());

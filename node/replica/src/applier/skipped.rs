@@ -114,8 +114,9 @@ mod tests {
     #[test]
     fn skipped_after_encoding_contains_only_pushed_commands() {
         let pushed = [(3, 0), (3, 1), (3, 4), (7, 2)];
-        let (mut skipped, mut decoded, mut bytes) =
-            (Skipped::default(), Skipped::default(), Vec::new());
+        let mut skipped = Skipped::default();
+        let mut decoded = Skipped::default();
+        let mut bytes = Vec::new();
         pushed
             .iter()
             .for_each(|&(index, offset)| skipped.push(Index(index), offset..offset + 1));

@@ -37,7 +37,8 @@ fn entry(index: u64, time: u64, commands: &[u64]) -> Entry {
         Commands::push(&mut body, &command.into_bytes().unwrap()).unwrap();
     }
     let count = commands.len() as u32;
-    let (kind, body) = (EntryKind::Commands, body.freeze());
+    let kind = EntryKind::Commands;
+    let body = body.freeze();
     let mut entry = Entry::new(kind, count, ProposalId::default(), LogTime(time), body);
     entry.index = Index(index);
     entry.generation = Generation::new(3, NodeId(1));
@@ -49,7 +50,8 @@ fn applier() -> Applier<Sum> {
 }
 
 fn write_snapshot<S: StateMachine>(applier: &Applier<S>) -> (SnapshotMark, Vec<u8>) {
-    let (point, mut bytes) = (applier.snapshot().unwrap(), Vec::new());
+    let point = applier.snapshot().unwrap();
+    let mut bytes = Vec::new();
     let mark = point.mark.clone();
     point.write_to(&mut bytes).unwrap();
     (mark, bytes)
@@ -123,7 +125,8 @@ fn in_session(index: u64, time: u64, commands: &[(SessionOp, u64)]) -> Entry {
     for (op, command) in commands {
         Commands::push_in_session(&mut body, op, &command.into_bytes().unwrap()).unwrap();
     }
-    let (kind, count) = (EntryKind::Sessions, commands.len() as u32);
+    let kind = EntryKind::Sessions;
+    let count = commands.len() as u32;
     let mut entry = Entry::new(
         kind,
         count,

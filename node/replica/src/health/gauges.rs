@@ -21,7 +21,8 @@ impl Health {
     pub fn gauges(&self) -> Vec<HealthGauge> {
         let to_value = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         let own = self.own_report();
-        let (disk, member) = (own.and_then(|own| own.disk), self.member(self.observer));
+        let disk = own.and_then(|own| own.disk);
+        let member = self.member(self.observer);
         let expiry = own.and_then(|own| {
             own.certificates
                 .iter()

@@ -133,7 +133,8 @@ fn disk_low(disk: DiskUsage, config: &NodeConfig) -> Option<Condition> {
         .saturating_add(disk.data_bytes)
         .min(disk.capacity_bytes / 5);
     (disk.free_bytes < needed).then(|| {
-        let (free, capacity) = (byte_size(disk.free_bytes), byte_size(disk.capacity_bytes));
+        let free = byte_size(disk.free_bytes);
+        let capacity = byte_size(disk.capacity_bytes);
         let cause = format!("its disk has only {free} of {capacity} free");
         Condition::warning(
             ProblemKind::DiskLow,
@@ -156,10 +157,8 @@ fn certificate_expiry(
     } = certificate;
     let between =
         |earlier: LogTime, later: LogTime| Duration::from_millis(later.millis_since(earlier));
-    let (kind, remedy) = (
-        ProblemKind::CertificateExpiry,
-        "renew the certificate, and reload it",
-    );
+    let kind = ProblemKind::CertificateExpiry;
+    let remedy = "renew the certificate, and reload it";
     let condition = if now > *not_after {
         let age = approximate(between(*not_after, now));
         Condition::error(

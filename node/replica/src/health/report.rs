@@ -158,10 +158,8 @@ fn problems_in(status: &Status, now: LogTime) -> Vec<Problem> {
     let node = status.node;
     let own = |condition| Problem::new(Some(node), condition, now);
     if let Some(cause) = &status.stopped {
-        let (cause, remedy) = (
-            format!("node {node} has stopped: {cause}"),
-            "once that is fixed, restart the process",
-        );
+        let cause = format!("node {node} has stopped: {cause}");
+        let remedy = "once that is fixed, restart the process";
         return vec![own(Condition::error(ProblemKind::Stopped, cause, remedy))];
     }
     let removed = status.removed.map(|removal| {

@@ -181,8 +181,8 @@ impl Survey {
     fn clock_skew(&self, node: NodeId) -> Option<i64> {
         let mut offsets: Vec<[i64; 2]> = self.reports.values().map(|(_, offset)| *offset).collect();
         offsets.sort_unstable();
-        let ([low, high], [median_low, median_high]) =
-            (self.reports.get(&node)?.1, offsets[(offsets.len() - 1) / 2]);
+        let [low, high] = self.reports.get(&node)?.1;
+        let [median_low, median_high] = offsets[(offsets.len() - 1) / 2];
         Some(low.saturating_sub(median_high).max(0) + high.saturating_sub(median_low).min(0))
     }
 }

@@ -29,14 +29,12 @@ fn status(node: u64) -> Status {
         .iter_mut()
         .filter(|it| it.peer.0 == node)
         .for_each(|it| it.peer = NodeId(1));
-    let (role, index) = (
-        if node == 1 {
-            Role::Leader
-        } else {
-            Role::Follower
-        },
-        Index(9),
-    );
+    let role = if node == 1 {
+        Role::Leader
+    } else {
+        Role::Follower
+    };
+    let index = Index(9);
     Status {
         node: NodeId(node),
         role,
@@ -49,10 +47,8 @@ fn status(node: u64) -> Status {
 }
 
 fn report_with(find: impl FnOnce(&mut Findings)) -> MemberReport {
-    let (mut report, mut findings) = (
-        MemberReport::from_status(&status(1), NOW),
-        Findings::default(),
-    );
+    let mut report = MemberReport::from_status(&status(1), NOW);
+    let mut findings = Findings::default();
     find(&mut findings);
     add_findings(&mut report, findings, &NodeConfig::default());
     report
@@ -73,7 +69,8 @@ fn certificate_is_reported_in_last_30_days_or_last_quarter() {
             .first()
             .map(|it| it.severity)
     };
-    let (warning, error) = (Some(Severity::Warning), Some(Severity::Error));
+    let warning = Some(Severity::Warning);
+    let error = Some(Severity::Error);
     assert_eq!(
         [334, 336, 366].map(|days| severity(days * 24, 365 * 24)),
         [None, warning, error]
@@ -126,11 +123,9 @@ fn disk_is_low_below_data_size_plus_minimum_and_one_fifth() {
 
 #[test]
 fn slow_syncs_count_in_a_row_and_expire() {
-    let (config, mut syncs, slow) = (
-        NodeConfig::default(),
-        SlowSyncs::default(),
-        Duration::from_millis(600),
-    );
+    let config = NodeConfig::default();
+    let mut syncs = SlowSyncs::default();
+    let slow = Duration::from_millis(600);
     let is_slow = |syncs: &SlowSyncs, seconds| {
         syncs
             .condition(
@@ -202,10 +197,8 @@ fn survey_target_is_commit_index_of_first_reports() {
         supports_health: Some(true),
         ..KnownPeer::default()
     };
-    let (mut survey, peers) = (
-        Survey::new(1, Time::ZERO),
-        [2, 3].map(|node| (NodeId(node), supporting.clone())).into(),
-    );
+    let mut survey = Survey::new(1, Time::ZERO);
+    let peers = [2, 3].map(|node| (NodeId(node), supporting.clone())).into();
     for (node, commit) in [(1, 9), (2, 12), (3, 12), (2, 50), (3, 50)] {
         survey.record(report(node, commit), Time::ZERO, NOW);
     }

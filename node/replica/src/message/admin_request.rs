@@ -266,7 +266,8 @@ mod tests {
     #[test]
     fn apply_each_request_yields_expected_membership() {
         let current = members(&[1, 2], &[3]).with_address(NodeId(2), "b").unwrap();
-        let (node, address) = (NodeId(4), "d".to_owned());
+        let node = NodeId(4);
+        let address = "d".to_owned();
         let apply = |request: AdminRequest| request.apply(&current).map(Option::unwrap);
         let added = apply(AdminRequest::AddLearner { node, address }).unwrap();
         assert_eq!(
@@ -366,7 +367,9 @@ mod tests {
     /// Until the demotion is committed, no member may count the promises of the damaged store or the messages of the new store.
     #[test]
     fn readmit_voter_demotes_before_recording_new_store() {
-        let (node, old, new) = (NodeId(2), StoreId(7), StoreId(8));
+        let node = NodeId(2);
+        let old = StoreId(7);
+        let new = StoreId(8);
         let readmitted = |members: &Membership| {
             AdminRequest::Readmit {
                 node,

@@ -110,7 +110,8 @@ fn take_run(bytes: &mut Bytes) -> Result<(Bytes, u16), RecordError> {
     if bytes.len() < RUN_HEAD_BYTES {
         return short(bytes.len(), RUN_HEAD_BYTES);
     }
-    let (len, extra_entries) = (bytes.get_u32_le() as usize, bytes.get_u16_le());
+    let len = bytes.get_u32_le() as usize;
+    let extra_entries = bytes.get_u16_le();
     if bytes.len() < len {
         short(bytes.len(), len)
     } else {
@@ -151,7 +152,8 @@ mod tests {
         assert_eq!(read(sent.clone()).as_deref(), Ok(&entries[..]));
         let mut expected = Vec::new();
         for (of_generation, extra_entries) in [(&entries[..3], 2), (&entries[3..], 1)] {
-            let (mut run, mut rest) = (Vec::new(), of_generation[1..].iter().peekable());
+            let mut run = Vec::new();
+            let mut rest = of_generation[1..].iter().peekable();
             assert_eq!(
                 run::encode(&of_generation[0], &mut rest, usize::MAX, &mut run),
                 extra_entries

@@ -63,7 +63,8 @@ impl Write for Checksum {
 
 /// A pseudorandom weight for each byte value. The sum of the weights identifies how often each value occurs.
 const BYTE_WEIGHTS: [u64; 256] = {
-    let (mut numbers, mut byte) = ([0; 256], 0);
+    let mut numbers = [0; 256];
+    let mut byte = 0;
     while byte < 256 {
         // SplitMix64.
         let mut number = (byte as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);

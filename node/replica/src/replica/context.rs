@@ -59,9 +59,14 @@ impl Context {
         engine_status: EngineStatus,
         now: Time,
     ) -> Self {
-        let (warnings, scratch) = (Warnings::default(), BytesMut::new());
-        let (frames, actions, wall, led) = (Vec::new(), Vec::new(), LogTime::ZERO, None);
-        let (activity, is_hosted) = (Activity::Awake, false);
+        let warnings = Warnings::default();
+        let scratch = BytesMut::new();
+        let frames = Vec::new();
+        let actions = Vec::new();
+        let wall = LogTime::ZERO;
+        let led = None;
+        let activity = Activity::Awake;
+        let is_hosted = false;
         Self {
             identity,
             origin,
@@ -207,7 +212,8 @@ pub(crate) mod tests {
         } else {
             Role::Follower
         };
-        let (generation, leader) = (Generation::new(term, NodeId(leader)), Some(NodeId(leader)));
+        let generation = Generation::new(term, NodeId(leader));
+        let leader = Some(NodeId(leader));
         EngineStatus {
             role,
             generation,
@@ -219,7 +225,8 @@ pub(crate) mod tests {
 
     #[test]
     fn has_led_after_losing_leadership_stays_true() {
-        let (mut cx, of_node_1) = (context(2), |term| Generation::new(term, NodeId(1)));
+        let mut cx = context(2);
+        let of_node_1 = |term| Generation::new(term, NodeId(1));
         cx.set_engine_status(led_by(1, 3));
         assert!(cx.leads_in(of_node_1(3)) && cx.has_led(of_node_1(3)));
         cx.set_engine_status(led_by(2, 4));

@@ -75,7 +75,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         status: &Status,
         mut findings: Findings,
     ) -> MemberReport {
-        let (cx, log, status) = (&self.cx, &self.log, &self.with_other_stores(status.clone()));
+        let cx = &self.cx;
+        let log = &self.log;
+        let status = &self.with_other_stores(status.clone());
         let mut report = MemberReport::from_status(status, wall);
         report.cluster_id = cx.origin.get().map(|origin| origin.id);
         report.version = Some(env!("CARGO_PKG_VERSION").to_owned());
@@ -123,17 +125,16 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         status: &Status,
         report: MemberReport,
     ) -> Option<Health> {
-        let (checks, cx) = (self.health.as_mut()?, &mut self.cx);
+        let checks = self.health.as_mut()?;
+        let cx = &mut self.cx;
         for (to, survey) in mem::take(&mut checks.queries) {
             let message: NodeMessage = PeerMessage::HealthReport { survey };
             cx.send_with(to, &message, Bytes::from(report.encode()).into(), None);
         }
         checks.has_new_report = false;
-        let (survey, wall, timeout) = (
-            checks.survey.as_mut()?,
-            report.wall,
-            cx.config.health_timeout,
-        );
+        let survey = checks.survey.as_mut()?;
+        let wall = report.wall;
+        let timeout = cx.config.health_timeout;
         survey.record(report, now, wall);
         survey.voters_needed = Some(self.engine.voters_needed());
         let awaited = status
@@ -162,7 +163,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     }
 
     fn finish_health_check(&mut self, now: Time, wall: LogTime, status: &Status) -> Option<Health> {
-        let (checks, config) = (self.health.as_mut()?, &self.cx.config);
+        let checks = self.health.as_mut()?;
+        let config = &self.cx.config;
         let before = |age: Duration| LogTime(wall.0.saturating_sub(age.as_millis() as u64));
         checks
             .peers

@@ -11,7 +11,8 @@ use crate::replica::requests::forwarding::{is_valid_proposal, refuse};
 impl<E: Engine, P, R> Replica<E, P, R> {
     /// Proposes the queued commands to the local engine, or forwards them to the leader. Without a reachable leader they stay queued.
     pub(crate) fn propose_queued(&mut self) {
-        let (effective, proposals) = (self.engine.membership(), &mut self.requests.proposals);
+        let effective = self.engine.membership();
+        let proposals = &mut self.requests.proposals;
         if !self.members.is_steady()
             && !self
                 .members
@@ -91,7 +92,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         let Some(time) = time.filter(|_| members.contains(from)) else {
             return refuse(proposal, ForwardRefusal::NotLeader, &mut self.cx);
         };
-        let (versions, me) = (&self.members.versions, self.cx.identity.node);
+        let versions = &self.members.versions;
+        let me = self.cx.identity.node;
         if versions.schemas.is_unreadable(from, &entry, me, members) {
             // The schema exchange lets the sender learn which commands this node can decode, before it retries.
             versions.send_schema_digest(from, &mut self.cx);

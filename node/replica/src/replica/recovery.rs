@@ -67,12 +67,10 @@ impl<E: Engine, P, R> Replica<E, P, R> {
             is_substitute,
             ..
         } = recovered;
-        let (node, timing, flow, mut effects) = (
-            identity.node,
-            config.timing(),
-            config.flow(),
-            Effects::new(),
-        );
+        let node = identity.node;
+        let timing = config.timing();
+        let flow = config.flow();
+        let mut effects = Effects::new();
         let setup = Setup {
             node,
             founders: initial_members.clone(),

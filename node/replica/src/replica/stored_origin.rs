@@ -137,7 +137,8 @@ mod tests {
 
     #[test]
     fn origin_written_between_two_votes_keeps_each_vote() {
-        let (mut stored, mut summary) = (StoredOrigin::default(), LogSummary::default());
+        let mut stored = StoredOrigin::default();
+        let mut summary = LogSummary::default();
         write(&mut stored, &mut summary, Op::HardState("first".into()));
         assert_eq!(
             summary.hard_state,
@@ -155,7 +156,8 @@ mod tests {
 
     #[test]
     fn rollback_matches_documented_bytes_and_keeps_origin() {
-        let (mut stored, mut summary) = (StoredOrigin::default(), LogSummary::default());
+        let mut stored = StoredOrigin::default();
+        let mut summary = LogSummary::default();
         let op = stored.rollback_write();
         write(&mut stored, &mut summary, op);
         assert_eq!(summary.hard_state.as_deref(), Some(&b"\xffrolled\x01"[..]));

@@ -98,7 +98,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         message: PeerMessage<E::Message>,
         attachment: Attachment,
     ) {
-        let (effective, cx) = (self.engine.membership(), &mut self.cx);
+        let effective = self.engine.membership();
+        let cx = &mut self.cx;
         match message {
             PeerMessage::StoreQuery | PeerMessage::Hello | PeerMessage::StoreVerdict { .. } => {
                 self.record_handshake_store(from, store);
@@ -210,7 +211,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         attachment: Attachment,
     ) {
         let own_incarnation = self.cx.identity.incarnation;
-        let (effective, cx) = (self.engine.membership(), &mut self.cx);
+        let effective = self.engine.membership();
+        let cx = &mut self.cx;
         match message {
             PeerMessage::Engine(message) => {
                 self.handle_engine_message(from, store, message, attachment)

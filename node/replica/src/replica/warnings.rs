@@ -139,7 +139,8 @@ impl Warnings {
 
 /// Returns the kind of a warning: its text without numbers, except for node IDs.
 fn kind_of(warning: &str) -> String {
-    let (mut kind, mut is_of_node) = (String::with_capacity(warning.len()), false);
+    let mut kind = String::with_capacity(warning.len());
+    let mut is_of_node = false;
     for letter in warning.chars() {
         if is_of_node && letter.is_ascii_hexdigit() {
             kind.push(letter);

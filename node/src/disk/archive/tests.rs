@@ -14,10 +14,8 @@ fn packed(files: &BTreeMap<String, Vec<u8>>) -> Vec<u8> {
     for (path, content) in files {
         fs::write(source.path().join(path), content).unwrap();
     }
-    let (archive, mut bytes) = (
-        Archive::of(source.path(), b"prefix".to_vec()).unwrap(),
-        Vec::new(),
-    );
+    let archive = Archive::of(source.path(), b"prefix".to_vec()).unwrap();
+    let mut bytes = Vec::new();
     while (bytes.len() as u64) < archive.len() {
         bytes.extend(archive.read_at(bytes.len() as u64, 37).unwrap());
     }
@@ -55,14 +53,16 @@ proptest! {
 
     #[test]
     fn archive_cut_short_fails_and_leaves_nothing(files in files(), cut: prop::sample::Index) {
-        let (root, bytes) = (tempfile::tempdir().unwrap(), packed(&files));
+        let root = tempfile::tempdir().unwrap();
+        let bytes = packed(&files);
         prop_assert!(unpack(root.path(), &bytes[..cut.index(bytes.len())], 50).is_err());
         prop_assert!(names_in(root.path()).unwrap().is_empty());
     }
 
     #[test]
     fn archive_with_changed_byte_yields_no_other_content(files in files(), at: prop::sample::Index, mask in 1_u8..) {
-        let (root, mut bytes) = (tempfile::tempdir().unwrap(), packed(&files));
+        let root = tempfile::tempdir().unwrap();
+        let mut bytes = packed(&files);
         let at = at.index(bytes.len());
         bytes[at] ^= mask;
         let Ok(unpacked) = unpack(root.path(), &bytes, 50) else { return Ok(()) };

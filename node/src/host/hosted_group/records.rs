@@ -107,10 +107,8 @@ impl HostedGroup {
             self.wake_at = Time::MAX;
             return false;
         };
-        let (transport, leader) = (
-            &self.registration.transport,
-            leader_position.generation.node,
-        );
+        let transport = &self.registration.transport;
+        let leader = leader_position.generation.node;
         let mut peers = lock(&transport.shared.peers);
         let state = peers
             .link(leader)
@@ -138,12 +136,10 @@ impl HostedGroup {
         if self.has_published {
             return true;
         }
-        let (
-            transport,
-            EngineStatus {
-                generation, commit, ..
-            },
-        ) = (&self.registration.transport, replica.standing());
+        let transport = &self.registration.transport;
+        let EngineStatus {
+            generation, commit, ..
+        } = replica.standing();
         let others = replica
             .engine()
             .membership()

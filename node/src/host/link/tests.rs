@@ -78,7 +78,8 @@ impl Model {
     }
 
     fn deliver(&mut self, (to, signal, sender_records): (usize, Signal, Records)) {
-        let (is_heartbeat, mut actions) = (matches!(signal, Signal::HostHeartbeat(_)), Vec::new());
+        let is_heartbeat = matches!(signal, Signal::HostHeartbeat(_));
+        let mut actions = Vec::new();
         self.links[to].handle_signal(self.now, signal, &mut actions);
         if is_heartbeat && self.links[to].mismatches == 0 {
             assert_eq!(
@@ -181,7 +182,8 @@ impl Model {
 
 /// Visits every state that is reachable within `steps` steps. Returns the number of states.
 fn search(start: Model, steps: usize) -> usize {
-    let (mut seen, mut level) = (HashSet::new(), vec![start]);
+    let mut seen = HashSet::new();
+    let mut level = vec![start];
     for _ in 0..steps {
         level = level
             .iter()

@@ -180,11 +180,9 @@ fn random_schedules_lose_no_wake_up_and_starve_no_job() {
 
 #[test]
 fn round_polls_ready_jobs_once_in_order_and_then_wakes_host() {
-    let (scheduler, (sender, polls), host) = (
-        Scheduler::new(1),
-        mpsc::channel(),
-        Arc::new(Flag::default()),
-    );
+    let scheduler = Scheduler::new(1);
+    let (sender, polls) = mpsc::channel();
+    let host = Arc::new(Flag::default());
     for group in 0..ROUND_JOBS_MAX as u32 + 2 {
         let (sender, host, waker) = (
             sender.clone(),
@@ -199,7 +197,8 @@ fn round_polls_ready_jobs_once_in_order_and_then_wakes_host() {
         };
         spawn(&scheduler, group, poll_fn(poll));
     }
-    let (mut worker, max) = (scheduler.workers().next().unwrap(), ROUND_JOBS_MAX as u32);
+    let mut worker = scheduler.workers().next().unwrap();
+    let max = ROUND_JOBS_MAX as u32;
     for expected in [
         (0..max).collect::<Vec<_>>(),
         (max..max + 2).chain(0..max - 2).collect(),
@@ -229,7 +228,8 @@ fn start(threads: usize) -> (Runtime, Arc<Scheduler>) {
 #[test]
 fn jobs_beside_blocked_and_panicked_jobs_get_every_wake_up() {
     let (_runtime, scheduler) = start(2);
-    let ((unblock, blocked), (done, responses)) = (mpsc::channel::<()>(), mpsc::channel());
+    let (unblock, blocked) = mpsc::channel::<()>();
+    let (done, responses) = mpsc::channel();
     let has_blocked = done.clone();
     spawn(&scheduler, 0, async { panic!("a replica panics") });
     spawn(&scheduler, 0, async move {
@@ -238,7 +238,8 @@ fn jobs_beside_blocked_and_panicked_jobs_get_every_wake_up() {
     });
     responses.recv_timeout(TIMEOUT).unwrap();
     let start_job = |group| {
-        let ((sender, mut requests), done) = (tokio::sync::mpsc::unbounded_channel(), done.clone());
+        let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
+        let done = done.clone();
         spawn(&scheduler, group, async move {
             while requests.recv().await.is_some() {
                 done.send(()).unwrap();

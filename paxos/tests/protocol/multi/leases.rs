@@ -249,7 +249,8 @@ fn with_unaware_removed_voters() -> Cluster {
             .expect("the log has a membership entry")
             .index
     };
-    let (before, change) = (newest(&cluster), cluster.change_to(1, voters([1, 4, 5])));
+    let before = newest(&cluster);
+    let change = cluster.change_to(1, voters([1, 4, 5]));
     // These proposals fill the window. No-ops would follow only after the membership entry is chosen, and would tell node 2 so.
     cluster.propose_many(1, 7);
     while !cluster.is_completed(1, change) {

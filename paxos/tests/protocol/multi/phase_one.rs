@@ -270,10 +270,8 @@ fn inconsistent_report_is_ignored_and_requested_again() {
 #[test]
 fn value_accepted_after_hole_is_kept() {
     let mut cluster = Cluster::new(3);
-    let (late, early) = (
-        cluster.placed(7, ballot(1, 2)),
-        cluster.placed(1, ballot(2, 3)),
-    );
+    let late = cluster.placed(7, ballot(1, 2));
+    let early = cluster.placed(1, ballot(2, 3));
     cluster.inject(2, 1, ballot(1, 2), ACCEPT, std::slice::from_ref(&late));
     cluster.inject(3, 1, ballot(2, 3), ACCEPT, std::slice::from_ref(&early));
     cluster.complete_writes(1);

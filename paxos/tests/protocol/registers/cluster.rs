@@ -69,7 +69,8 @@ impl Cluster {
                 seed_of(id, 1),
             )
         };
-        let (members, incarnations) = ((0..count).map(member).collect(), vec![1; count]);
+        let members = (0..count).map(member).collect();
+        let incarnations = vec![1; count];
         Self {
             members,
             incarnations,
@@ -98,7 +99,8 @@ impl Cluster {
         change: Change,
     ) -> usize {
         let request = self.history.len();
-        let (key, change_id) = (Bytes::from_static(key.as_bytes()), ChangeId(change_id));
+        let key = Bytes::from_static(key.as_bytes());
+        let change_id = ChangeId(change_id);
         let incarnation = self.incarnations[node];
         self.clock += 1;
         let at = self.clock;
@@ -307,7 +309,8 @@ impl Cluster {
             }
         }
         for completed in completed.values() {
-            let (mut change_by_version, mut values) = (BTreeMap::new(), BTreeMap::new());
+            let mut change_by_version = BTreeMap::new();
+            let mut values = BTreeMap::new();
             for (operation, ended, response) in completed {
                 if response.changed {
                     let change_id_of_version = change_by_version

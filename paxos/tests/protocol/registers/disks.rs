@@ -20,10 +20,8 @@ fn majority_with_wiped_member_does_not_lose_value() {
     cluster.run_without(3);
     assert_eq!(cluster.response(write).version, 1);
     cluster.wipe(1);
-    let (read, put) = (
-        cluster.submit(2, "a", 2, Change::Read),
-        cluster.submit(1, "a", 3, Change::Init(Bytes::from_static(b"another"))),
-    );
+    let read = cluster.submit(2, "a", 2, Change::Read);
+    let put = cluster.submit(1, "a", 3, Change::Init(Bytes::from_static(b"another")));
     cluster.run_without(1);
     assert_eq!(
         (&cluster.history[read].ended, &cluster.history[put].ended),

@@ -28,7 +28,10 @@ fn any_change(cluster: &mut Cluster, value: Bytes) -> Change {
 #[test]
 #[ignore = "takes long"]
 fn random_schedules_keep_registers_linearizable() {
-    let (mut completed, mut unknown, mut resolved, mut wiped) = (0, 0, 0, 0);
+    let mut completed = 0;
+    let mut unknown = 0;
+    let mut resolved = 0;
+    let mut wiped = 0;
     for seed in 0..400 {
         let mut cluster = Cluster::new([1, 3, 3, 5][seed as usize % 4], seed);
         let loss = [0, 30, 150][seed as usize / 4 % 3];
@@ -195,10 +198,8 @@ fn failed_condition_on_partially_accepted_state_finishes_write() {
     };
     assert_eq!(*cluster.response(failed), partial);
     // A later request, without node 1, gets the same response.
-    let (again, read) = (
-        cluster.submit(2, "a", 3, change),
-        cluster.submit(2, "a", 4, Change::Read),
-    );
+    let again = cluster.submit(2, "a", 3, change);
+    let read = cluster.submit(2, "a", 4, Change::Read);
     cluster.run_without(1);
     assert_eq!(
         (cluster.response(again), cluster.response(read)),

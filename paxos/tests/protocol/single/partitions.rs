@@ -41,7 +41,8 @@ fn try_writes(cluster: &mut Cluster, links: &Links) -> (Vec<bool>, Duration) {
 /// Heals the network, and asserts that all members converge.
 fn assert_converges(cluster: &mut Cluster) {
     cluster.run(timing().election_timeout_max * 2);
-    let (commit, shape) = (cluster.commit(1), cluster.shape(1));
+    let commit = cluster.commit(1);
+    let shape = cluster.shape(1);
     assert!(
         cluster
             .ids()

@@ -32,7 +32,9 @@ fn entry(index: u64, bytes: usize) -> Entry {
 /// Encodes `entries`, asserts that they decode unchanged, and returns the number of operations.
 fn operations(entries: &[Entry]) -> usize {
     let ops: Vec<Op> = entries.iter().cloned().map(Op::Put).collect();
-    let (mut bytes, mut count, mut rest) = (Vec::new(), 0, &ops[..]);
+    let mut bytes = Vec::new();
+    let mut count = 0;
+    let mut rest = &ops[..];
     while let Some((first, following)) = rest.split_first() {
         let at = bytes.len();
         let extra_entries = operation::encode(first, following, SEED, &mut bytes);
@@ -40,7 +42,8 @@ fn operations(entries: &[Entry]) -> usize {
         rest = &following[extra_entries..];
         count += 1;
     }
-    let (mut found, mut at) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut at = 0;
     while at < bytes.len() {
         let (DecodedOp::Put(entries), taken) = operation::decode(&bytes[at..], SEED).unwrap()
         else {
@@ -137,7 +140,8 @@ fn entry_outside_run_limits_gets_own_operation() {
 #[test]
 fn entry_encoding_matches_wire_format() {
     let entries = [entry(1, 300), entry(2, 0), entry(3, 20)];
-    let (mut on_wire, mut on_disk) = (Vec::new(), Vec::new());
+    let mut on_wire = Vec::new();
+    let mut on_disk = Vec::new();
     let extra_entries = run::encode(
         &entries[0],
         &mut entries[1..].iter().peekable(),
@@ -168,11 +172,13 @@ fn stale_entry_in_run_fails_joint_checksum() {
                 checksum: record::checksum(&second),
                 ..second
             };
-            let (ops, mut out) = ([entry(1, bytes), second].map(Op::Put), Vec::new());
+            let ops = [entry(1, bytes), second].map(Op::Put);
+            let mut out = Vec::new();
             assert_eq!(operation::encode(&ops[0], &ops[1..], SEED, &mut out), 1);
             out
         };
-        let (mut written, earlier) = (encoded(7), encoded(8));
+        let mut written = encoded(7);
+        let earlier = encoded(8);
         let second_at = operation::HEADER_BYTES + record::HEADER_BYTES + bytes;
         written[second_at..].copy_from_slice(&earlier[second_at..]);
         let error = operation::decode(&written, SEED).unwrap_err().to_string();

@@ -24,7 +24,8 @@ pub(crate) fn segment(seq: u64) -> Arc<Segment> {
 
 /// Indexes `entries` entries of `bytes` bytes each, `batch` entries per batch. Returns the number of extents and the log size in bytes.
 fn extent_count(entries: u64, bytes: u64, batch: u64) -> (usize, u64) {
-    let (mut extents, mut offset) = (Extents::default(), 4096);
+    let mut extents = Extents::default();
+    let mut offset = 4096;
     let segment = segment(1);
     for index in 1..=entries {
         offset += if index % batch == 0 { 48 } else { 0 };

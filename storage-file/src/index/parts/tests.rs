@@ -129,7 +129,8 @@ fn put_one_by_one(ops: &[Op], writer: &mut TestWriter, extents: &mut Extents) {
     for op in ops {
         let offset = writer.write(std::slice::from_ref(op), 0);
         if let Op::Put(entry) = op {
-            let (index, record_bytes) = (entry.index, entry.record_len() as u32);
+            let index = entry.index;
+            let record_bytes = entry.record_len() as u32;
             let bytes = (writer.end - offset) as u32;
             let span = Span {
                 first: index,
@@ -157,10 +158,14 @@ fn read_all(extents: &Extents) -> Vec<Entry> {
 #[test]
 fn merged_parts_match_single_operations() {
     for seed in 0..40 {
-        let (mut prng, mut last) = (Prng(seed), initial_last_index(seed));
-        let (mut writer, mut one_by_one_writer) = (TestWriter::new(1), TestWriter::new(1));
-        let (mut one_by_one, mut in_parts) = (LogSummary::default(), LogSummary::default());
-        let (mut extents_one_by_one, mut extents) = (Extents::default(), Extents::default());
+        let mut prng = Prng(seed);
+        let mut last = initial_last_index(seed);
+        let mut writer = TestWriter::new(1);
+        let mut one_by_one_writer = TestWriter::new(1);
+        let mut one_by_one = LogSummary::default();
+        let mut in_parts = LogSummary::default();
+        let mut extents_one_by_one = Extents::default();
+        let mut extents = Extents::default();
         let mut model: BTreeMap<Index, Entry> = BTreeMap::new();
         for number in 0..40 {
             if prng.below(12) == 0 {
@@ -170,8 +175,10 @@ fn merged_parts_match_single_operations() {
             let ops = ops(&mut prng, &mut last);
             let body_at = writer.write(&ops, 8 * prng.below(70) as usize);
             put_one_by_one(&ops, &mut one_by_one_writer, &mut extents_one_by_one);
-            let (mut parts, mut body, mut bytes, mut rest) =
-                (Vec::new(), Body::default(), Vec::new(), &ops[..]);
+            let mut parts = Vec::new();
+            let mut body = Body::default();
+            let mut bytes = Vec::new();
+            let mut rest = &ops[..];
             while !rest.is_empty() {
                 let at = bytes.len();
                 let (encoded_ops, following) =

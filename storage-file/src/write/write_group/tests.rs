@@ -71,7 +71,8 @@ fn batches() -> Vec<Batch> {
 
 #[test]
 fn batch_reseeded_for_new_segment_matches_direct_encoding() {
-    let (first, second) = (Seed::of(1), Seed::of(2));
+    let first = Seed::of(1);
+    let second = Seed::of(2);
     for encoded_for in [first, second] {
         let mut group = WriteGroup::default();
         for (number, batch) in (0..).zip(&batches()) {

@@ -115,8 +115,10 @@ impl Writer {
     /// Decides for each log with entries in an excess segment whether to copy the entries or to request a snapshot. On a full disk the
     /// oldest segment is excess, because its file can be recycled as the next segment.
     fn plan_cleaning(&mut self, is_full: bool) {
-        let (oldest, newest) = (self.oldest_needed(), self.segment.header.seq);
-        let (count, segments_max) = (newest + 1 - oldest, self.shared_segments_max);
+        let oldest = self.oldest_needed();
+        let newest = self.segment.header.seq;
+        let count = newest + 1 - oldest;
+        let segments_max = self.shared_segments_max;
         let free_before = if is_full {
             newest.min(oldest + 1)
         } else {
@@ -128,7 +130,9 @@ impl Writer {
             self.cleaning.segments_of_copies = 0;
             return;
         }
-        let (mut groups, mut live_bytes, mut old_bytes) = (0, 0, 0);
+        let mut groups = 0;
+        let mut live_bytes = 0;
+        let mut old_bytes = 0;
         let mut old = Vec::new();
         for (id, log) in logs.iter() {
             let bytes = log.extents.bytes_before(free_before);

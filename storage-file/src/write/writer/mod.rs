@@ -164,7 +164,8 @@ impl Writer {
 
     /// Makes the written batches visible to readers.
     fn index_batches(&mut self, written: Range<usize>) {
-        let (mut logs, mut has_freed) = (self.shared.logs(), false);
+        let mut logs = self.shared.logs();
+        let mut has_freed = false;
         let batches = self.group.batches()[written]
             .iter()
             .filter(|batch| !batch.is_empty());
@@ -258,7 +259,8 @@ impl Writer {
         if !self.flush()? {
             return Ok(false);
         }
-        let (file, path) = (&self.file, &self.segment.path);
+        let file = &self.file;
+        let path = &self.segment.path;
         let wanted = self.end + bytes + 2 * EMPTY_BATCH_BYTES;
         let step = EXTENSION_BYTES.min(self.segment_bytes);
         let capacity = wanted
@@ -332,7 +334,8 @@ impl Writer {
     /// is safe, because it writes the same bytes to the same offset.
     fn flush(&mut self) -> Result<bool, StorageError> {
         let offset = self.end - (self.buffer.len() + self.staged_bytes.len()) as u64;
-        let (buffer_len, staged_end) = (self.buffer.len(), self.staged_bytes.end);
+        let buffer_len = self.buffer.len();
+        let staged_end = self.staged_bytes.end;
         self.fill_page(offset);
         let written = self.write_buffers(offset);
         if written.as_ref().is_err_and(is_full) {

@@ -179,7 +179,8 @@ impl Writer {
     /// Starts the background work that had to wait for a sync: sealing the previous segment and removing old segments.
     pub(super) fn after_sync(&mut self) {
         if let Some(seal) = self.pending_seal.take() {
-            let (directory, shared) = (self.directory.clone(), self.shared.clone());
+            let directory = self.directory.clone();
+            let shared = self.shared.clone();
             self.background.post(move || {
                 match seal.write(&*directory).map_err(StorageError::io("cannot write to", &seal.segment.path))
                 {
@@ -199,7 +200,8 @@ impl Writer {
     /// Replaces the copy guard (the file `PLACE`) in the background, so that all existing copies of the directory are rejected. See [`copy_guard`].
     pub(super) fn renew_copy_guard(&mut self) {
         self.copy_guard_renewed_at = Instant::now();
-        let (directory, store) = (self.directory.clone(), self.store);
+        let directory = self.directory.clone();
+        let store = self.store;
         self.background.post(move || {
             if let Err(error) = copy_guard::renew(&*directory, store) {
                 tracing::warn!(%error, "an older copy of the log might go undetected; trying again later");
@@ -248,11 +250,9 @@ impl Writer {
     /// Removes the segments before `oldest_needed` in the background, strictly oldest first. A newer segment may hold the truncation or
     /// overwrite that keeps an older segment's entries from reappearing.
     fn remove_before(&self, oldest_needed: u64) {
-        let (directory, segments, recycled) = (
-            self.directory.clone(),
-            self.segments.clone(),
-            self.recycled.clone(),
-        );
+        let directory = self.directory.clone();
+        let segments = self.segments.clone();
+        let recycled = self.recycled.clone();
         // Busy groups compact together, which frees all segments at once. Every file that is not recycled has to be zero-filled again.
         let pool_files_max = RECYCLED_MAX.max(if self.shared.logs().is_shared() {
             self.shared_segments_max

@@ -249,7 +249,8 @@ impl Writer {
         let file = if let Some(ready) = self.spare.take()? {
             ready
         } else {
-            let (directory, seq) = (&*self.directory, last.segment.header.seq + 1);
+            let directory = &*self.directory;
+            let seq = last.segment.header.seq + 1;
             // Allocate at least the checkpoint's size. A smaller segment would stay on disk, and every further start would leave another.
             let checkpoint_bytes = batch::encoded_len(&self.shared.logs().checkpoint()) as u64
                 + super::EMPTY_BATCH_BYTES;
@@ -316,7 +317,8 @@ impl Writer {
         let before = last.segment.header;
         let allocation =
             Allocation::begin(directory, before.seq, bytes, None)?.fill(directory, || bytes)?;
-        let (oldest_needed, first_batch) = (self.oldest_needed(), last.next_batch);
+        let oldest_needed = self.oldest_needed();
+        let first_batch = last.next_batch;
         let begun = begin_segment(
             directory,
             allocation.file().clone(),
@@ -424,7 +426,8 @@ fn copy_operations(
 ) -> Option<u32> {
     let start = out.len();
     out.resize(start + HEADER_BYTES, 0);
-    let (mut body, mut at) = (Body::default(), segment::HEADER_BYTES as usize);
+    let mut body = Body::default();
+    let mut at = segment::HEADER_BYTES as usize;
     while at < old.len() {
         let (header, _) = BatchHeader::decode(&old[at..], seed, at as u64)?;
         at += HEADER_BYTES;

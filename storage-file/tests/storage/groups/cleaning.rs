@@ -168,7 +168,8 @@ fn badly_packed_entries_are_not_copied_repeatedly() {
 /// Segments that cannot be removed must not trigger more and more copies.
 #[test]
 fn copying_ends_when_segment_removal_fails() {
-    let (disk, plan) = (SimulatedDisk::new(5), FaultPlan::default());
+    let disk = SimulatedDisk::new(5);
+    let plan = FaultPlan::default();
     let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config()).unwrap();
     let failing = plan.clone();
     plan.listen(move |operation, _| {
@@ -189,7 +190,8 @@ fn copying_ends_when_segment_removal_fails() {
 /// The disk has space for fewer segments than `shared_segments_max`.
 #[test]
 fn full_disk_frees_segments_pinned_by_idle_groups() {
-    let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
+    let disk = SimulatedDisk::new(6);
+    let plan = FaultPlan::default();
     let mut host = Host::open_in(
         plan.over(disk.folder(DIRECTORY)),
         small_config().shared_segments_max(8),
@@ -207,11 +209,13 @@ fn full_disk_frees_segments_pinned_by_idle_groups() {
 
 #[test]
 fn copy_without_space_does_not_block_compaction() {
-    let (disk, plan) = (SimulatedDisk::new(7), FaultPlan::default());
+    let disk = SimulatedDisk::new(7);
+    let plan = FaultPlan::default();
     let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config()).unwrap();
     host.write(1, put([entry(1, 1, 20_000)]));
     // Fill the disk just when the entry is read for its copy, which needs more than a segment.
-    let (filling, is_full) = (plan.clone(), Arc::new(AtomicBool::new(false)));
+    let filling = plan.clone();
+    let is_full = Arc::new(AtomicBool::new(false));
     let has_filled = is_full.clone();
     plan.listen(move |operation, _| {
         if operation == Operation::Read {
@@ -230,7 +234,8 @@ fn copy_without_space_does_not_block_compaction() {
 
 #[test]
 fn small_groups_on_full_disk_are_copied_only_if_all_fit() {
-    let (disk, plan) = (SimulatedDisk::new(9), FaultPlan::default());
+    let disk = SimulatedDisk::new(9);
+    let plan = FaultPlan::default();
     let config = small_config().shared_segments_max(64);
     let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), config).unwrap();
     (1..=6).for_each(|group| host.write(group, put([entry(1, 1, 1_200)])));

@@ -46,7 +46,8 @@ impl LogStorage for GroupWithNeighbour {
 
     fn attach(&mut self, identity: &Identity) -> Result<Recovered, StorageError> {
         self.logs.attach(identity)?;
-        let (mut tested, mut neighbour) = (self.logs.log(self.group)?, self.logs.log(GroupId(99))?);
+        let mut tested = self.logs.log(self.group)?;
+        let mut neighbour = self.logs.log(GroupId(99))?;
         neighbour.attach(identity)?;
         let recovered = tested.attach(identity)?;
         self.attached = Some([tested, neighbour]);

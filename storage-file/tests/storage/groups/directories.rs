@@ -29,7 +29,8 @@ fn contents(disk: &SimulatedDisk) -> Vec<Option<Vec<u8>>> {
 
 #[test]
 fn directory_with_only_group_0_opens_as_file_log() {
-    let (disk, batches) = (SimulatedDisk::new(1), batches(1, 120));
+    let disk = SimulatedDisk::new(1);
+    let batches = batches(1, 120);
     for some in batches.chunks(40) {
         let mut host = Host::on(&disk);
         some.iter().for_each(|batch| host.write(0, batch.clone()));
@@ -103,7 +104,8 @@ fn quarantine_after_damage_gives_every_group_a_new_log() {
     assert!(host.recovered.notes.concat().contains("was set aside"));
     assert_eq!(host.groups(), [0; 0]);
     for group in 0..3 {
-        let (old, new) = (before.restart(group), host.restart(group));
+        let old = before.restart(group);
+        let new = host.restart(group);
         assert!(new.is_substitute && !old.is_substitute && new.store != old.store);
         assert_eq!(new.outline, LogSummary::default());
         assert_eq!(host.snapshot(group).unwrap().is_some(), group == 0);

@@ -70,7 +70,8 @@ fn history(seed: u64, count: usize) -> Vec<Step> {
         Step::Create(IDLE),
         Step::Write(IDLE, first),
     ];
-    let (mut logs, mut to_write) = (GroupsModel::after(&steps), BTreeMap::new());
+    let mut logs = GroupsModel::after(&steps);
+    let mut to_write = BTreeMap::new();
     while steps.len() < count {
         let group = BUSY[prng.below(4) as usize];
         let step = match (logs.0.get(&group), prng.below(24)) {
@@ -187,7 +188,8 @@ impl<'a> HistoryRun<'a> {
                 },
             )
         };
-        let (acked, first_difference) = (self.acked, difference(&logs));
+        let acked = self.acked;
+        let first_difference = difference(&logs);
         while difference(&logs).is_some() {
             let step = self.steps.get(self.acked);
             logs.apply(
@@ -219,7 +221,8 @@ impl<'a> HistoryRun<'a> {
         mut logs: GroupsModel,
         steps: Range<usize>,
     ) -> Result<(), StorageError> {
-        let (mut waiting, mut unpolled) = (VecDeque::new(), 0);
+        let mut waiting = VecDeque::new();
+        let mut unpolled = 0;
         for at in steps {
             let step = &self.steps[at];
             logs.apply(at, step);
@@ -349,7 +352,8 @@ const STEPS: usize = 130;
 
 #[test]
 fn generated_history_covers_all_step_kinds() {
-    let (steps, disk) = (history(0, STEPS), SimulatedDisk::new(0));
+    let steps = history(0, STEPS);
+    let disk = SimulatedDisk::new(0);
     HistoryRun::new(&steps, 0).finish(&disk);
     assert!(
         disk.bytes(segment(4)).is_none(),
@@ -371,10 +375,8 @@ fn generated_history_covers_all_step_kinds() {
 fn interrupt_everywhere(seed: u64, stride: usize, volume: Volume, interrupt: fn(&SimulatedDisk)) {
     let steps = history(seed, STEPS);
     for operation in (1..).step_by(stride) {
-        let (disk, mut run) = (
-            SimulatedDisk::new(seed << 32 | operation),
-            HistoryRun::new(&steps, seed),
-        );
+        let disk = SimulatedDisk::new(seed << 32 | operation);
+        let mut run = HistoryRun::new(&steps, seed);
         disk.set_volume(volume);
         println!("seed {seed}, operation {operation}");
         power_fails_in(&disk, operation);
@@ -415,13 +417,12 @@ fn groups_recovered_after_kill_survive_power_loss() {
 
 /// Fails the n-th `operation`, for every `stride`-th n. Returns the number of runs in which the log failed.
 fn fail_everywhere(seed: u64, stride: usize, operation: Operation, failure: Failure) -> u64 {
-    let (steps, mut failed_runs) = (history(seed, STEPS), 0);
+    let steps = history(seed, STEPS);
+    let mut failed_runs = 0;
     for nth in (1..).step_by(stride) {
-        let (disk, plan, mut run) = (
-            SimulatedDisk::new(nth),
-            FaultPlan::default(),
-            HistoryRun::new(&steps, seed),
-        );
+        let disk = SimulatedDisk::new(nth);
+        let plan = FaultPlan::default();
+        let mut run = HistoryRun::new(&steps, seed);
         println!("seed {seed}, {failure:?} of {operation:?} {nth}");
         plan.fail(operation, nth, failure);
         let host = run.run_incarnation(plan.over(disk.folder(DIRECTORY)), usize::MAX);
@@ -447,7 +448,8 @@ fn failed_sync_keeps_all_groups() {
 #[test]
 #[ignore = "takes long"]
 fn io_error_at_any_operation_keeps_all_groups() {
-    let (other, full) = (ErrorKind::Other, ErrorKind::StorageFull);
+    let other = ErrorKind::Other;
+    let full = ErrorKind::StorageFull;
     for (seed, (operation, failure, failed_runs_min)) in (20..).zip([
         (Operation::Write, Failure::Error(other), 30),
         (Operation::Write, Failure::ShortWrite(other), 30),
@@ -472,11 +474,9 @@ fn io_error_at_any_operation_keeps_all_groups() {
 fn fill_everywhere(seed: u64, stride: usize) {
     let steps = history(seed, STEPS);
     for full_at in (1..STEPS).step_by(stride) {
-        let (disk, plan, mut run) = (
-            SimulatedDisk::new(seed),
-            FaultPlan::default(),
-            HistoryRun::new(&steps, seed),
-        );
+        let disk = SimulatedDisk::new(seed);
+        let plan = FaultPlan::default();
+        let mut run = HistoryRun::new(&steps, seed);
         println!("seed {seed}, full at step {full_at}");
         let mut host = run
             .run_incarnation(plan.over(disk.folder(DIRECTORY)), full_at)
@@ -510,7 +510,8 @@ fn full_disk_at_any_step_keeps_all_groups() {
 #[test]
 fn frequent_restarts_lose_nothing_and_leave_few_files() {
     for (seed, volume) in [(40, Volume::default()), (41, Volume::renumbering())] {
-        let (steps, disk) = (history(seed, 400), SimulatedDisk::new(seed));
+        let steps = history(seed, 400);
+        let disk = SimulatedDisk::new(seed);
         disk.set_volume(volume);
         let mut run = HistoryRun::new(&steps, seed);
         for restart in 0..150 {

@@ -74,7 +74,8 @@ fn interleaved_groups_with_same_indices_stay_separate() {
 
 #[test]
 fn batch_waiting_for_space_is_not_reported_durable() {
-    let (disk, plan) = (SimulatedDisk::new(3), FaultPlan::default());
+    let disk = SimulatedDisk::new(3);
+    let plan = FaultPlan::default();
     let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config()).unwrap();
     plan.set_room(Some(0));
     host.submit(1, vote(1)).unwrap();
@@ -97,7 +98,8 @@ fn batch_waiting_for_space_is_not_reported_durable() {
 
 #[test]
 fn failed_sync_fails_every_group_with_original_error() {
-    let (disk, plan) = (SimulatedDisk::new(4), FaultPlan::default());
+    let disk = SimulatedDisk::new(4);
+    let plan = FaultPlan::default();
     let mut host = Host::open_in(plan.over(disk.folder(DIRECTORY)), small_config()).unwrap();
     (1..=3).for_each(|group| host.write(group, vote(1)));
     plan.fail(Operation::Sync, 1, Failure::Error(ErrorKind::Other));
@@ -157,7 +159,8 @@ fn groups_on_separate_threads_are_woken_and_lose_nothing() {
 #[test]
 fn ten_thousand_groups_share_a_few_files() {
     const GROUPS: u32 = 10_000;
-    let (disk, plan) = (SimulatedDisk::new(6), FaultPlan::default());
+    let disk = SimulatedDisk::new(6);
+    let plan = FaultPlan::default();
     let config = FileLogConfig::default()
         .segment_bytes(4 << 20)
         .shared_segments_max(2)

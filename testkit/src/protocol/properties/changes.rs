@@ -27,7 +27,8 @@ pub fn member_with_new_disk_has_its_progress_reset<S: Subject>() {
             .with_store(NodeId(3), StoreId(store))
             .expect("a member")
     };
-    let (first, second) = (on_disk(7), on_disk(8));
+    let first = on_disk(7);
+    let second = on_disk(8);
     let change = cluster.change_to(1, first);
     cluster.run(Duration::from_secs(1));
     assert!(cluster.is_completed(1, change) && cluster.progress(1, 3).matched > Index::ZERO);

@@ -277,7 +277,8 @@ impl<E: Engine> Schedule<E> {
 
     /// Checks that every request has ended, with exactly one outcome.
     fn check_outcomes(&self) {
-        let (seed, committed) = (self.plan.seed, &self.cluster.committed);
+        let seed = self.plan.seed;
+        let committed = &self.cluster.committed;
         let commands = committed
             .values()
             .filter(|entry| entry.kind == EntryKind::Commands);

@@ -98,7 +98,8 @@ fn budget_waiting_request_is_not_overtaken() {
 fn budget_wait_during_close_returns_request_once() {
     let (client, mut node) = Client::new(None);
     assert!(client.budget.try_take(BYTES));
-    let (releaser, budget) = (client.release_on_thread(), client.budget.clone());
+    let releaser = client.release_on_thread();
+    let budget = client.budget.clone();
     let closer = thread::spawn(move || budget.close().count());
     let token = client.budget.wait(BYTES, 'a');
     let closed = closer.join().unwrap();
@@ -109,12 +110,11 @@ fn budget_wait_during_close_returns_request_once() {
 }
 
 fn host_budget_of_2_groups_stays_within_limit() {
-    let (host, section) = (
-        Arc::new(HostBudget::new(BYTES_MAX)),
-        Arc::<Exclusive>::default(),
-    );
+    let host = Arc::new(HostBudget::new(BYTES_MAX));
+    let section = Arc::<Exclusive>::default();
     let group = || {
-        let ((client, mut node), section) = (Client::new(Some(&host)), section.clone());
+        let (client, mut node) = Client::new(Some(&host));
+        let section = section.clone();
         move || {
             let _token = client.submit('a');
             block_on(node.recv());

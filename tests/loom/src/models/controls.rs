@@ -56,7 +56,8 @@ fn control_load_can_see_later_thread() {
 }
 
 fn control_lost_notification_with_timeout_deadlocks() {
-    let (mutex, condvar) = (Mutex::new(()), Arc::new(Condvar::new()));
+    let mutex = Mutex::new(());
+    let condvar = Arc::new(Condvar::new());
     let shared = condvar.clone();
     thread::spawn(move || shared.notify_one());
     drop(condvar.wait_timeout(mutex.lock().unwrap(), Duration::from_millis(1)));

@@ -222,7 +222,8 @@ fn shared_log_failed_write_wakes_group() {
 }
 
 fn scrub_stop_ends_all_sleeps() {
-    let (stop, started) = (Arc::<Stop>::default(), Instant::now());
+    let stop = Arc::<Stop>::default();
+    let started = Instant::now();
     let threads =
         [stop.clone(), stop.clone()].map(|stop| thread::spawn(move || stop.sleep(IDLE_AFTER)));
     stop.set();

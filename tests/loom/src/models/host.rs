@@ -93,7 +93,8 @@ fn start(scheduler: Arc<Scheduler>) -> (Arc<HostState>, mpsc::Receiver<Item>) {
         apply_bytes_max: 0,
         is_substitute: false,
     };
-    let ((recorder, sent), pool) = (mpsc::channel(), || Pool::new("inline", 0, Handle));
+    let (recorder, sent) = mpsc::channel();
+    let pool = || Pool::new("inline", 0, Handle);
     let shared = HostShared {
         settings,
         clock: Arc::new(StoppedClock),
@@ -136,8 +137,10 @@ fn frame(text: &'static str) -> Frame {
 }
 
 fn mailbox_events_and_notices_reach_replica() {
-    let (mailbox, counts) = (Arc::new(Mailbox::for_replica()), Arc::<Counts>::default());
-    let (filled, counted) = (mailbox.clone(), counts.clone());
+    let mailbox = Arc::new(Mailbox::for_replica());
+    let counts = Arc::<Counts>::default();
+    let filled = mailbox.clone();
+    let counted = counts.clone();
     thread::spawn(move || {
         for peer in [2, 3] {
             filled.deliver(

@@ -30,9 +30,11 @@ fn call(pool: &Arc<Pool>, job: impl FnOnce() + Send + 'static) {
 }
 
 fn pool_jobs_of_2_threads_run_within_thread_limit() {
-    let (pool, section) = (pool(1), Arc::<Exclusive>::default());
+    let pool = pool(1);
+    let section = Arc::<Exclusive>::default();
     let client = || {
-        let (pool, section) = (pool.clone(), section.clone());
+        let pool = pool.clone();
+        let section = section.clone();
         move || call(&pool, move || section.pass())
     };
     let other = thread::spawn(client());
@@ -50,7 +52,8 @@ fn pool_job_at_idle_timeout_runs() {
 }
 
 fn pool_job_behind_blocked_job_gets_second_thread() {
-    let (pool, (unblock, blocked)) = (pool(2), mpsc::channel());
+    let pool = pool(2);
+    let (unblock, blocked) = mpsc::channel();
     call(&pool, || {});
     // The first thread is idle, or about to become idle.
     pool.run(move || blocked.recv().unwrap());
@@ -59,7 +62,8 @@ fn pool_job_behind_blocked_job_gets_second_thread() {
 }
 
 fn pool_stuck_at_thread_limit_gets_extra_thread() {
-    let (pool, (unblock, blocked)) = (pool(1), mpsc::channel());
+    let pool = pool(1);
+    let (unblock, blocked) = mpsc::channel();
     pool.run(move || blocked.recv().unwrap());
     pool.run(move || unblock.send(()).unwrap());
     wait_until_idle();

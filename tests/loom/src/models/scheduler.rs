@@ -50,9 +50,11 @@ fn finish(scheduler: &Scheduler) {
 }
 
 fn scheduler_job_woken_during_poll_sees_every_event() {
-    let ((scheduler, _), events) = (start(2), Arc::new(AtomicUsize::new(0)));
-    let ((send_waker, waker), (done, finished), seen) =
-        (mpsc::channel(), mpsc::channel(), events.clone());
+    let (scheduler, _) = start(2);
+    let events = Arc::new(AtomicUsize::new(0));
+    let (send_waker, waker) = mpsc::channel();
+    let (done, finished) = mpsc::channel();
+    let seen = events.clone();
     let mut send_waker = Some(send_waker);
     let job = poll_fn(move |cx| {
         send_waker
@@ -77,8 +79,9 @@ fn scheduler_job_woken_during_poll_sees_every_event() {
 }
 
 fn scheduler_job_beside_blocked_job_runs() {
-    let ((scheduler, _), (unblock, blocked), (done, finished)) =
-        (start(2), mpsc::channel(), mpsc::channel());
+    let (scheduler, _) = start(2);
+    let (unblock, blocked) = mpsc::channel();
+    let (done, finished) = mpsc::channel();
     spawn(
         &scheduler,
         0,
@@ -91,8 +94,9 @@ fn scheduler_job_beside_blocked_job_runs() {
 
 /// A job that is woken during its poll is queued again without a wake-up of a worker. Its worker may block in another job next.
 fn scheduler_requeued_job_beside_blocked_job_runs() {
-    let (scheduler, (unblock, blocked), (done, finished)) =
-        (Scheduler::new(2), mpsc::channel(), mpsc::channel());
+    let scheduler = Scheduler::new(2);
+    let (unblock, blocked) = mpsc::channel();
+    let (done, finished) = mpsc::channel();
     let mut blocking = Some((scheduler.clone(), async move {
         done.send(blocked.recv()).unwrap()
     }));
@@ -114,8 +118,10 @@ fn scheduler_requeued_job_beside_blocked_job_runs() {
 }
 
 fn scheduler_spawn_during_close_drops_job() {
-    let ((scheduler, _), held) = (start(1), Arc::new(()));
-    let (closed, in_job) = (scheduler.clone(), held.clone());
+    let (scheduler, _) = start(1);
+    let held = Arc::new(());
+    let closed = scheduler.clone();
+    let in_job = held.clone();
     thread::spawn(move || closed.close());
     spawn(&scheduler, 0, async move {
         let _held = in_job;

@@ -71,7 +71,8 @@ fn inbox_exhausted_budget_pauses_reader_until_release() {
 /// Both connections share a budget, so both may wait for the same release.
 fn inbox_old_connection_delivers_nothing_after_new_connection() {
     let inbox = Arc::<Inbox>::default();
-    let (old, reconnected) = (connect(&inbox), inbox.clone());
+    let old = connect(&inbox);
+    let reconnected = inbox.clone();
     let readers = [
         thread::spawn(move || read(&old, "old")),
         thread::spawn(move || read(&connect(&reconnected), "new")),
@@ -87,12 +88,14 @@ fn inbox_old_connection_delivers_nothing_after_new_connection() {
 
 fn outbox_frames_and_ping_wake_dialer() {
     let outbox = Arc::new(Outbox::new(&TcpConfig::default()));
-    let (of_node, of_timer) = (outbox.clone(), outbox.clone());
+    let of_node = outbox.clone();
+    let of_timer = outbox.clone();
     let sent = ["first", "second"].map(|text| (Lane::Control, frame(text)));
     let queued = sent.clone();
     thread::spawn(move || queued.map(|(lane, frame)| of_node.try_push(lane, frame).unwrap()));
     thread::spawn(move || of_timer.request_ping());
-    let (mut frames, mut has_pinged) = (Vec::new(), false);
+    let mut frames = Vec::new();
+    let mut has_pinged = false;
     while frames.len() < sent.len() || !has_pinged {
         has_pinged |= block_on(outbox.take(&mut frames, 1));
     }

@@ -44,7 +44,8 @@ fn block_on_woken_twice_sees_both_events() {
 
 fn block_on_timeout_woken_in_vain_ends_at_deadline() {
     const TIMEOUT: Duration = Duration::from_secs(2);
-    let (started, waiter) = (Instant::now(), thread::current());
+    let started = Instant::now();
+    let waiter = thread::current();
     thread::spawn(move || {
         thread::sleep(TIMEOUT / 2);
         waiter.unpark();
@@ -55,7 +56,8 @@ fn block_on_timeout_woken_in_vain_ends_at_deadline() {
 }
 
 fn readiness_woken_during_poll_sees_every_event() {
-    let (mut readiness, mut source) = (Readiness::default(), two_events());
+    let mut readiness = Readiness::default();
+    let mut source = two_events();
     block_on(poll_fn(|cx| {
         readiness.set_waker(cx.waker());
         readiness.poll(&mut source)

@@ -20,7 +20,8 @@ models! {
 
 /// Writes a revision for each of `steps` on a new thread. Each step publishes its revision.
 fn write(watches: &Watches, steps: &'static [fn(&Watches, &Contents)]) {
-    let (watches, mut contents) = (watches.clone(), Contents::default());
+    let watches = watches.clone();
+    let mut contents = Contents::default();
     thread::spawn(move || {
         for publish in steps {
             let event = contents.put(&"key".into(), |_| (Bytes::new(), None));
@@ -33,10 +34,8 @@ fn write(watches: &Watches, steps: &'static [fn(&Watches, &Contents)]) {
 /// Receives `count` revisions, and checks their order and the progress of the watch.
 fn receive(watches: &Watches, count: usize, scheduler: Option<WatchScheduler>) {
     let mut watch = watches.watch(KeyRange::all(), Some(Revision::FIRST.next()));
-    let (waker, mut last) = (
-        scheduler.map(|scheduler| scheduler.register()),
-        Revision::FIRST,
-    );
+    let waker = scheduler.map(|scheduler| scheduler.register());
+    let mut last = Revision::FIRST;
     while last != (0..count).fold(Revision::FIRST, |revision, _| revision.next()) {
         let changes = block_on(poll_fn(|cx| match &waker {
             Some(waker) => watch.poll_next(&mut waker.context(cx, 1)),
@@ -72,7 +71,8 @@ fn watch_during_restore_delivers_each_revision_once() {
 }
 
 fn watch_behind_scheduler_delivers_each_revision_once() {
-    let (watches, (scheduler, wake_in_batches)) = (Watches::default(), WatchScheduler::new());
+    let watches = Watches::default();
+    let (scheduler, wake_in_batches) = WatchScheduler::new();
     thread::spawn(|| block_on(wake_in_batches));
     write(&watches, &[Watches::dispatch, Watches::dispatch]);
     receive(&watches, 2, Some(scheduler));

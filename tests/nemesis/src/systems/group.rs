@@ -31,7 +31,8 @@ impl<'a> Group<'a> {
     }
 
     fn command_line(&self, id: u64, joins: bool) -> CommandLine {
-        let (program, engine) = (self.program, self.engine);
+        let program = self.program;
+        let engine = self.engine;
         Box::new(move |members| program(engine, id, joins, members))
     }
 
@@ -100,7 +101,8 @@ impl Operator for Group<'_> {
     }
 
     fn change(&self, change: Change, random: &mut Random) -> Result<bool> {
-        let (cluster, member) = (self.cluster, random_member(self.cluster, random)?);
+        let cluster = self.cluster;
+        let member = random_member(self.cluster, random)?;
         match change {
             Change::Snapshot => self.run(vec![member], "snapshot")?,
             Change::TransferLeadership => self.run(cluster.members(), "transfer")?,

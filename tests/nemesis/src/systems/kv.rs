@@ -23,7 +23,8 @@ pub(super) struct Kv<'a> {
 fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String {
     let subcommand = if joins { "join" } else { "node" };
     let [redis, client, peer] = [REDIS_PORT, CLIENT_PORT, PEER_PORT].map(|port| address(id, port));
-    let (data, peers) = (data(id), address_list(members, PEER_PORT));
+    let data = data(id);
+    let peers = address_list(members, PEER_PORT);
     format!(
         "quorate-kv {subcommand} --engine {engine} --id {id} --data {data} --listen {redis} --client-listen {client} \
          --peer-listen {peer} --peer {peers} --secret-file {SECRET_FILE} --client-admin-secret-file {SECRET_FILE} \

@@ -92,12 +92,12 @@ impl<'a, S: Partition> Hosts<'a, S> {
 
     /// Returns the command line of a host. It stays the same at each restart, so the host must find new peers by itself.
     fn command_line(&self, id: u64, peers: &[u64], extra: &str) -> CommandLine {
-        let (program, engine, peers) = (
-            (self.service.program)(),
-            self.engine,
-            address_list(peers, PEER_PORT),
-        );
-        let (data, listen, clients) = (data(id), address(id, PEER_PORT), address(id, CLIENT_PORT));
+        let program = (self.service.program)();
+        let engine = self.engine;
+        let peers = address_list(peers, PEER_PORT);
+        let data = data(id);
+        let listen = address(id, PEER_PORT);
+        let clients = address(id, CLIENT_PORT);
         let planner = if self.has_planner {
             format!("--zone {} {PLANNER}", id % ZONES)
         } else {
@@ -274,7 +274,8 @@ impl<'a, S: Partition> Hosts<'a, S> {
 
     /// Restarts a host with an empty disk. Its groups must readmit it without an operator.
     fn lose_disk(&self, host: u64) -> Result<()> {
-        let (cluster, peers) = (self.cluster, self.cluster.members());
+        let cluster = self.cluster;
+        let peers = self.cluster.members();
         // The loss must not cost a group its majority of disks.
         cluster.without_faults(|| self.wait_until_healthy())?;
         cluster.degraded(|| {
@@ -375,7 +376,8 @@ impl<S: Partition> Operator for Hosts<'_, S> {
     }
 
     fn recover_from_lost_majority(&self) -> Result<()> {
-        let (cluster, (_, first)) = (self.cluster, oldest_and_successor(self.cluster)?);
+        let cluster = self.cluster;
+        let (_, first) = oldest_and_successor(self.cluster)?;
         let lost: Vec<_> = self
             .wait_for_all_replicas()?
             .into_iter()
@@ -407,7 +409,8 @@ impl<S: Partition> Operator for Hosts<'_, S> {
         let Some(time) = lock(&self.backup).clone() else {
             return Ok(None);
         };
-        let (cluster, (_, first)) = (self.cluster, oldest_and_successor(self.cluster)?);
+        let cluster = self.cluster;
+        let (_, first) = oldest_and_successor(self.cluster)?;
         let hosts: Vec<_> = (first..first + RESTORED_HOSTS).collect();
         cluster.announce(format_args!(
             "restoring the last backup onto the new hosts {hosts:?}"

@@ -159,10 +159,8 @@ impl<'a> History<'a> {
         })?;
         let [invoked, completed] = [time.start, time.end].map(|instant| self.time_of(instant));
         for (texts, steps) in transactions {
-            let (process, outcome) = (
-                self.processes.fetch_add(1, Relaxed),
-                Ok(parse(&steps, &texts)?),
-            );
+            let process = self.processes.fetch_add(1, Relaxed);
+            let outcome = Ok(parse(&steps, &texts)?);
             lock(&self.operations).push(Operation {
                 process,
                 invoked,
@@ -208,7 +206,8 @@ impl<'a> History<'a> {
         let now = || self.time_of(Instant::now());
         let index = {
             let mut operations = lock(&self.operations);
-            let (steps, outcome) = (steps.clone(), Err(Failure::unknown("in flight")));
+            let steps = steps.clone();
+            let outcome = Err(Failure::unknown("in flight"));
             operations.push(Operation {
                 process: *process,
                 invoked: now(),

@@ -63,10 +63,8 @@ pub(super) struct Log {
 
 impl Log {
     pub(super) fn create(directory: &Path) -> io::Result<Self> {
-        let (file, zeros) = (
-            File::create_new(directory.join("log"))?,
-            vec![0; FILL_BYTES],
-        );
+        let file = File::create_new(directory.join("log"))?;
+        let zeros = vec![0; FILL_BYTES];
         // Fill in pieces: in a file that was filled by one write, each sync takes 50 % longer.
         (0..FILE_BYTES)
             .step_by(FILL_BYTES)
@@ -93,7 +91,8 @@ impl Log {
 
 /// Writes each batch of records as its length, its checksum and its contents.
 fn write_batches(file: &File, queue: &mpsc::Receiver<(Record, OnDurable)>) -> io::Result<()> {
-    let (mut offset, mut bytes) = (0, Vec::new());
+    let mut offset = 0;
+    let mut bytes = Vec::new();
     while let Ok(first) = queue.recv() {
         let (records, callbacks): (Vec<_>, Vec<_>) =
             [first].into_iter().chain(queue.try_iter()).unzip();

@@ -132,13 +132,11 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn install_snapshot(&mut self, meta: &Meta, snapshot: Bytes) -> io::Result<()> {
         let table = postcard::from_bytes(&snapshot).map_err(io::Error::other)?;
-        let (machine, snapshot) = (
-            self.clone(),
-            Snapshot {
-                meta: meta.clone(),
-                snapshot,
-            },
-        );
+        let machine = self.clone();
+        let snapshot = Snapshot {
+            meta: meta.clone(),
+            snapshot,
+        };
         spawn_blocking(move || machine.store(snapshot)).await??;
         let mut state = self.state();
         (state.table, state.meta) = (table, meta.clone());

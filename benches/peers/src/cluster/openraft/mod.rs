@@ -63,10 +63,8 @@ pub(super) async fn start(setup: &Setup) -> Result<impl Member, Failure> {
     };
     std::fs::create_dir_all(&setup.directory)?;
     let listener = TcpListener::bind(setup.addresses[&setup.id]).await?;
-    let (log, machine) = (
-        Log::create(&setup.directory)?,
-        Machine::new(setup.directory.clone()),
-    );
+    let log = Log::create(&setup.directory)?;
+    let machine = Machine::new(setup.directory.clone());
     let node = Raft::new(
         setup.id,
         Arc::new(config.validate()?),

@@ -13,7 +13,8 @@ where
     let round_trips =
         |bytes: &Vec<u8>| serde_json::from_slice::<T>(bytes).is_ok_and(|it| it == *value);
     let expected = serde_json::to_vec(value).ok().filter(round_trips);
-    let (encoded, mut snapshot) = (Json(value.clone()).into_bytes(), Vec::new());
+    let encoded = Json(value.clone()).into_bytes();
+    let mut snapshot = Vec::new();
     let written = <Json<T> as StateFormat<T>>::snapshot(value.clone()).write_to(&mut snapshot);
     assert_eq!(
         encoded.clone().ok().map(Vec::from),
@@ -115,7 +116,8 @@ impl StateMachine for Counter {
 
 #[test]
 fn snapshot_at_json_version_writes_json_and_accepts_added_field() {
-    let (state, mut restored) = (Counter { sum: 1, added: 2 }, Counter::default());
+    let state = Counter { sum: 1, added: 2 };
+    let mut restored = Counter::default();
     for (version, expected) in [(0, &[1, 2][..]), (1, br#"{"sum":1,"added":2}"#)] {
         let mut bytes = Vec::new();
         state.snapshot_at(version).write_to(&mut bytes).unwrap();

@@ -40,7 +40,8 @@ fn protobuf_command_and_snapshot_round_trip() {
         [8, 5]
     );
     assert_eq!(Protobuf(list(50)).round_trip(), Ok(Protobuf(list(50))));
-    let (mut bytes, mut restored) = (Vec::new(), List::default());
+    let mut bytes = Vec::new();
+    let mut restored = List::default();
     list(50).snapshot().write_to(&mut bytes).unwrap();
     restored.restore(&mut &bytes[..]).unwrap();
     assert_eq!(restored, list(50));

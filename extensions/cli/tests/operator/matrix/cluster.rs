@@ -98,16 +98,15 @@ impl<S: State> Cluster<S> {
         id: u64,
         mode: RecoveryMode,
     ) -> Result<Member<S>, StartError> {
-        let (setup, config) = (&self.setup, short_segments().confirmed(mode));
-        let (joins, mut member) = (
-            !setup.members.contains(&id),
-            Member {
-                host: None,
-                node: None,
-                partitions: None,
-                listener: None,
-            },
-        );
+        let setup = &self.setup;
+        let config = short_segments().confirmed(mode);
+        let joins = !setup.members.contains(&id);
+        let mut member = Member {
+            host: None,
+            node: None,
+            partitions: None,
+            listener: None,
+        };
         if self.place == Place::Node {
             let log = FileLog::open_with_config(self.log_directory(id), config)?;
             member.node = Some(
@@ -220,10 +219,8 @@ impl<S: State> Cluster<S> {
         }
         let node = self.node(id);
         let votes = async || {
-            let (members, store) = (
-                node.members().await.ok()?,
-                node.log_position().await.ok()?.store,
-            );
+            let members = node.members().await.ok()?;
+            let store = node.log_position().await.ok()?.store;
             (members.is_voter(NodeId(id)) && members.store(NodeId(id)) == Some(store)).then_some(())
         };
         eventually("the member votes", votes).await;

@@ -101,10 +101,8 @@ async fn check<S: State>(engine: EngineKind) {
             .into_iter()
             .zip(row)
             .map(move |(place, cells)| {
-                let (cell, has_changes) = (
-                    cells[usize::from(S::IS_ON_DISK)],
-                    engine.capabilities.membership_change,
-                );
+                let cell = cells[usize::from(S::IS_ON_DISK)];
+                let has_changes = engine.capabilities.membership_change;
                 (
                     place,
                     procedure,

@@ -204,7 +204,8 @@ async fn lose_log<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal> {
 }
 
 async fn put_back_older_database<S: State>(cluster: &mut Cluster<S>, workload: &mut Workload) {
-    let (state, older) = (cluster.state_directory(3), cluster.setup.directory("older"));
+    let state = cluster.state_directory(3);
+    let older = cluster.setup.directory("older");
     copy_directory(&state, &older);
     workload.add(cluster).await;
     cluster.take_snapshot(3).await;
@@ -264,10 +265,8 @@ async fn recover_node<S: State>(cluster: &mut Cluster<S>) -> Result<(), Refusal>
     let survivor = Survivor::open(cluster.log_directory(1))
         .await
         .map_err(refusal)?;
-    let (new, store) = (
-        Cluster::new("recovered", Place::Node, cluster.engine, 1),
-        survivor.log().store(),
-    );
+    let new = Cluster::new("recovered", Place::Node, cluster.engine, 1);
+    let store = survivor.log().store();
     for id in IDS {
         let database = S::IS_ON_DISK
             .then(|| DatabaseCopy::new(cluster.state_directory(1), new.state_directory(id)));

@@ -118,14 +118,12 @@ impl Workload {
     /// Sends the first command of the session again. It must get its first response.
     async fn repeat_first_command<S: State>(&self, cluster: &Cluster<S>) {
         let Some(session) = self.session else { return };
-        let (node, op) = (
-            cluster.node(cluster.ids()[0]),
-            SessionOp::Command {
-                session,
-                sequence: 0,
-                acknowledged: 0,
-            },
-        );
+        let node = cluster.node(cluster.ids()[0]);
+        let op = SessionOp::Command {
+            session,
+            sequence: 0,
+            acknowledged: 0,
+        };
         let command = Operation::Job(Command::Add(1)).into_bytes().unwrap();
         let (_, answer) = eventually("a response", async || {
             node.propose_in_session(op, command.clone()).await

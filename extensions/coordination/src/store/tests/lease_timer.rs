@@ -39,10 +39,8 @@ impl Leader {
 
     fn step(&mut self) {
         self.now_ms += POLL_MS;
-        let (now, applied_at) = (
-            Duration::from_millis(self.now_ms),
-            self.now_ms + self.latency_ms,
-        );
+        let now = Duration::from_millis(self.now_ms);
+        let applied_at = self.now_ms + self.latency_ms;
         for (task, in_flight) in self.in_flight.iter_mut().enumerate() {
             if let Some((_, command)) = in_flight.take_if(|(at, _)| *at <= self.now_ms) {
                 self.log.apply(command).unwrap();
@@ -108,7 +106,8 @@ fn lease_counts_election_but_not_long_outage() {
 #[test]
 fn lease_after_restart_of_timer_keeps_its_age() {
     let mut leader = Leader::with_lease(600);
-    let (start, mut replaying) = (leader.log.store.clone(), LeaseTimer::default());
+    let start = leader.log.store.clone();
+    let mut replaying = LeaseTimer::default();
     leader.run_until(300_000);
     replaying.poll(&start, Duration::from_millis(leader.now_ms), true);
     leader.timer = replaying;
@@ -120,13 +119,11 @@ fn lease_after_restart_of_timer_keeps_its_age() {
 fn lease_after_snapshot_install_is_not_taken_for_earlier_renewal() {
     let mut leader = Leader::with_lease(10);
     leader.run_until(9_000);
-    let (mut ahead, mut bytes) = (
-        Log {
-            store: leader.log.store.clone(),
-            ..Log::default()
-        },
-        Vec::new(),
-    );
+    let mut ahead = Log {
+        store: leader.log.store.clone(),
+        ..Log::default()
+    };
+    let mut bytes = Vec::new();
     ahead.apply(Command::Renew(vec![LEASE])).unwrap();
     ahead.store.snapshot().write_to(&mut bytes).unwrap();
     leader.log.store.restore(&mut &bytes[..]).unwrap();
@@ -137,7 +134,8 @@ fn lease_after_snapshot_install_is_not_taken_for_earlier_renewal() {
 #[test]
 fn lease_with_random_renewals_and_delays_never_ends_early() {
     for seed in 0..100 {
-        let (mut rng, mut leader) = (Random::new(seed), Leader::with_lease(2));
+        let mut rng = Random::new(seed);
+        let mut leader = Leader::with_lease(2);
         let mut promised = BTreeMap::from([(LEASE, 2_000)]);
         for _ in 0..1_000 {
             leader.latency_ms = if rng.one_in(10) {

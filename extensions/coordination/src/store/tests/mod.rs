@@ -121,7 +121,8 @@ fn earlier_writes_visible_to_operations_but_not_nested_conditions() {
 fn key_put_and_deleted_in_one_revision_is_never_readable() {
     let mut log = Log::default();
     let inner = |operation: Operation| Transaction::new().then(operation);
-    let (put, delete) = (Put::new("a", "1").into(), Delete::new("a").into());
+    let put = Put::new("a", "1").into();
+    let delete = Delete::new("a").into();
     log.transact(
         Transaction::new()
             .then_transaction(inner(put))
@@ -226,10 +227,8 @@ fn select_over_key_limit_returns_none_at_any_revision() {
     for key in ["a", "b", "c"] {
         log.transact(Transaction::new().then(Put::new(key, "1")));
     }
-    let (contents, all) = (
-        log.store.contents(),
-        RangeQuery::new(KeyRange::all()).limit(1),
-    );
+    let contents = log.store.contents();
+    let all = RangeQuery::new(KeyRange::all()).limit(1);
     assert_eq!(contents.select(&all, 2), Ok(None));
     assert_eq!(contents.select(&all.clone().at(Revision(2)), 2), Ok(None));
     let found = contents.select(&all, 3).unwrap().unwrap();
@@ -273,7 +272,8 @@ fn pages_concatenated_equal_full_range() {
         .unwrap()
         .pairs;
     for contents in [&contents, log.store.contents()] {
-        let (mut pages, mut next) = (Vec::new(), Vec::new());
+        let mut pages = Vec::new();
+        let mut next = Vec::new();
         loop {
             let query = RangeQuery::new(KeyRange::starting_at(next))
                 .at(Revision(101))
@@ -388,7 +388,8 @@ fn size_counts_history_until_compaction_on_every_replica() {
     let first = log.store.size_bytes();
     for _ in 0..1_000 {
         let put = Command::Transaction(Transaction::new().then(Put::new("a", "1")));
-        let (before, added_bytes_max) = (log.store.size_bytes(), put.added_bytes_max());
+        let before = log.store.size_bytes();
+        let added_bytes_max = put.added_bytes_max();
         log.apply(put).unwrap();
         assert!((before + 1..=before + added_bytes_max).contains(&log.store.size_bytes()));
     }

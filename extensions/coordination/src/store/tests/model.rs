@@ -30,7 +30,8 @@ fn query() -> impl Strategy<Value = RangeQuery> {
         OrderBy::Value,
     ]);
     let direction = prop::sample::select(vec![Direction::Ascending, Direction::Descending]);
-    let (revision, limit) = (prop::option::of(1..12_u64), prop::option::of(0..4_u64));
+    let revision = prop::option::of(1..12_u64);
+    let limit = prop::option::of(0..4_u64);
     let within = prop::option::of((0..9_u64, 0..9_u64));
     (range(), revision, limit, order, direction, within).prop_map(
         |(range, revision, limit, by, direction, within)| {

@@ -21,7 +21,8 @@ pub(super) const SYMBOLS: [&[u8]; 13] = [
 pub(super) fn decode(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut text = Vec::new();
     // The bits that belong to no symbol yet: their number, and their value minus the first code of that length.
-    let (mut length, mut offset) = (0, 0);
+    let mut length = 0;
+    let mut offset = 0;
     for bit in bytes.iter().flat_map(|byte| {
         (0..8)
             .rev()

@@ -9,8 +9,9 @@ use super::*;
 
 /// Returns the output of the filter if at most `chunk` bytes are read at a time.
 fn filtered(mut input: &[u8], chunk: usize) -> Vec<u8> {
-    let (mut filter, mut output, mut buffer) =
-        (AuthorityFilter::default(), Vec::new(), vec![0; chunk]);
+    let mut filter = AuthorityFilter::default();
+    let mut output = Vec::new();
+    let mut buffer = vec![0; chunk];
     loop {
         let mut into = ReadBuf::new(&mut buffer);
         let read = filter.poll_read(
@@ -62,7 +63,8 @@ fn string(text: &str, is_huffman: bool) -> Vec<u8> {
     } else {
         text.into()
     };
-    let (mut encoded, mut left) = (vec![u8::from(is_huffman) << 7], bytes.len());
+    let mut encoded = vec![u8::from(is_huffman) << 7];
+    let mut left = bytes.len();
     encoded[0] |= u8::try_from(left.min(127)).unwrap();
     if left >= 127 {
         left -= 127;
@@ -77,10 +79,8 @@ fn string(text: &str, is_huffman: bool) -> Vec<u8> {
 
 /// Returns a connection with 3 requests, whose bodies resemble requests. `name` precedes the encoded authority `value`.
 fn connection(name: &[u8], value: &[u8], flags: u8) -> Vec<u8> {
-    let (is_padded, has_priority) = (
-        usize::from(flags & PADDED != 0),
-        usize::from(flags & PRIORITY != 0),
-    );
+    let is_padded = usize::from(flags & PADDED != 0);
+    let has_priority = usize::from(flags & PRIORITY != 0);
     let before = [
         &b"\x02"[..is_padded],
         &[0x41; 5][..5 * has_priority],

@@ -132,10 +132,8 @@ impl PeerTls {
         if is_optional && stream.peek().await? != Some(HANDSHAKE) {
             return Ok(stream);
         }
-        let (from, config) = (
-            stream.remote_addr(),
-            Arc::clone(&lock(&self.0.loaded).server),
-        );
+        let from = stream.remote_addr();
+        let config = Arc::clone(&lock(&self.0.loaded).server);
         let accepted = TlsAcceptor::from(config).accept(stream).await;
         accepted
             .map(ByteStream::new)

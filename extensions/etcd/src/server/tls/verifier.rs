@@ -63,10 +63,8 @@ impl Verifier {
                 roots,
             })
         });
-        let (common_names, hosts) = (
-            config.allowed_common_names.clone(),
-            config.allowed_hosts.clone(),
-        );
+        let common_names = config.allowed_common_names.clone();
+        let hosts = config.allowed_hosts.clone();
         if trust.is_none() && !(common_names.is_empty() && hosts.is_empty()) {
             return Err(TransportError(
                 "names in certificates prove nothing without an authority; give the authority's certificate"

@@ -74,15 +74,13 @@ impl UnaryService<UserAdd> for Member {
     type Future = BoxFuture<'static, Result<Response<Self::Response>, Status>>;
 
     fn call(&mut self, request: Request<UserAdd>) -> Self::Future {
-        let (
-            member,
-            UserAdd {
-                name,
-                password,
-                options,
-                hashed_password,
-            },
-        ) = (self.clone(), request.into_inner());
+        let member = self.clone();
+        let UserAdd {
+            name,
+            password,
+            options,
+            hashed_password,
+        } = request.into_inner();
         let request = with_hash(
             AuthUserAddRequest {
                 name,
@@ -100,14 +98,12 @@ impl UnaryService<UserChangePassword> for Member {
     type Future = BoxFuture<'static, Result<Response<Self::Response>, Status>>;
 
     fn call(&mut self, request: Request<UserChangePassword>) -> Self::Future {
-        let (
-            member,
-            UserChangePassword {
-                name,
-                password,
-                hashed_password,
-            },
-        ) = (self.clone(), request.into_inner());
+        let member = self.clone();
+        let UserChangePassword {
+            name,
+            password,
+            hashed_password,
+        } = request.into_inner();
         let request = with_hash(
             AuthUserChangePasswordRequest { name, password },
             hashed_password,

@@ -64,7 +64,8 @@ impl Auth for Member {
         _: Request<AuthStatusRequest>,
     ) -> Result<Response<AuthStatusResponse>, Status> {
         let (accounts, header) = self.read_accounts().await?;
-        let (enabled, auth_revision) = (accounts.is_enabled(), accounts.revision());
+        let enabled = accounts.is_enabled();
+        let auth_revision = accounts.revision();
         Ok(Response::new(AuthStatusResponse {
             header,
             enabled,
@@ -402,7 +403,8 @@ impl Member {
 
     /// Returns the caller that `token` identifies. Keeps the token from expiring, unless it is invalid or revoked.
     fn use_token(&self, mut token: Token, accounts: &Accounts) -> Caller {
-        let (id, now) = (token.id(), self.feeds().log_time());
+        let id = token.id();
+        let now = self.feeds().log_time();
         let ends_ms = token.extend(self.feeds().token_ends_ms(&id));
         let caller = token.caller(self.node().cluster().as_str(), accounts, now);
         if accounts.is_enabled() && accounts.check_authenticated(&caller).is_ok() {

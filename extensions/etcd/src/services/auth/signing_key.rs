@@ -47,7 +47,8 @@ fn inherited_key(accounts: &Accounts, cluster: &str) -> Option<[u8; 32]> {
 impl Member {
     /// Returns the accounts whose key verifies tokens, or `None` if no token is valid because the key must be replaced first.
     pub(super) async fn accounts_for_tokens(&self) -> Result<Option<Arc<Accounts>>, Status> {
-        let (accounts, cluster) = (self.accounts(), self.node().cluster());
+        let accounts = self.accounts();
+        let cluster = self.node().cluster();
         if inherited_key(&accounts, cluster.as_str()).is_none() {
             return Ok(Some(accounts));
         }

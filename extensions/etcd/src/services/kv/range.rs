@@ -130,7 +130,8 @@ impl RangeBody {
                 .reserve_unsent_keys(pairs.len())
                 .ok_or_else(too_many_requests)
         });
-        let (permit, pairs) = (permit.transpose()?, pairs.into_iter());
+        let permit = permit.transpose()?;
+        let pairs = pairs.into_iter();
         Ok(Self {
             head,
             pairs,

@@ -139,7 +139,8 @@ pub(super) fn transaction(request: TxnRequest) -> Result<Transaction, Status> {
 
 /// Returns the read level of a read-only transaction: local if all its reads are serializable. Returns `None` if the transaction writes.
 pub(super) fn read_level(request: &TxnRequest) -> Option<ReadLevel> {
-    let (mut transactions, mut reads) = (vec![request], Vec::new());
+    let mut transactions = vec![request];
+    let mut reads = Vec::new();
     while let Some(transaction) = transactions.pop() {
         for operation in transaction.success.iter().chain(&transaction.failure) {
             match &operation.request {

@@ -97,7 +97,8 @@ impl Drop for QueueGuard {
             return;
         }
         // Delete as the server: the caller may have lost its permission since it joined.
-        let (member, key) = (self.member.on_behalf_of(Caller::Server), self.key.clone());
+        let member = self.member.on_behalf_of(Caller::Server);
+        let key = self.key.clone();
         let leave = QueueKey {
             key: key.clone(),
             created,

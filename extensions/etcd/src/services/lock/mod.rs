@@ -98,7 +98,8 @@ impl Election for Member {
             .contend(&name, lease, value)
             .await
             .map_err(without_code)?;
-        let (rev, lease) = (to_i64(holder.created.0), holder.lease.0);
+        let rev = to_i64(holder.created.0);
+        let lease = holder.lease.0;
         let leader = Some(LeaderKey {
             name,
             key: holder.key,

@@ -85,7 +85,8 @@ pub(super) enum FeedUpdate {
 
 impl Feed {
     pub(super) fn new(id: FeedId, options: &WatchOptions, watch: Watch) -> (Self, FeedHandle) {
-        let ((cancelled, canceller), watch) = (abortable(pending()), Arc::new(Mutex::new(watch)));
+        let (cancelled, canceller) = abortable(pending());
+        let watch = Arc::new(Mutex::new(watch));
         (
             Self {
                 id,

@@ -206,7 +206,8 @@ impl WatchStream {
     fn queue_update(&mut self, ids: &[i64], update: FeedUpdate) {
         match update {
             FeedUpdate::Changes(revision, responses) => {
-                let (header, ids) = (self.member.header(revision), Arc::<[i64]>::from(ids));
+                let header = self.member.header(revision);
+                let ids = Arc::<[i64]>::from(ids);
                 for mut response in responses {
                     (response.fields.header, response.ids) = (header, ids.clone());
                     self.responses.push_back(response);

@@ -218,8 +218,8 @@ mod tests {
 
         /// Returns the watchers and the event revisions of each pending update.
         fn pending_updates(&mut self) -> BTreeSet<(Vec<i64>, Vec<u64>)> {
-            let (mut pending_updates, mut cx) =
-                (BTreeSet::new(), Context::from_waker(noop_waker_ref()));
+            let mut pending_updates = BTreeSet::new();
+            let mut cx = Context::from_waker(noop_waker_ref());
             while let Poll::Ready((feed, FeedUpdate::Changes(_, responses))) =
                 self.watchers.poll_next(&mut cx)
             {
@@ -235,7 +235,8 @@ mod tests {
 
     #[test]
     fn watchers_share_feed_only_with_same_options_and_position() {
-        let (mut stream, plain) = (Stream::default(), WatchCreateRequest::default());
+        let mut stream = Stream::default();
+        let plain = WatchCreateRequest::default();
         stream.watch(1, 2, &plain);
         stream.watch(2, 2, &plain);
         stream.watch(
@@ -278,7 +279,8 @@ mod tests {
 
     #[test]
     fn feed_without_watchers_is_removed() {
-        let (mut stream, plain) = (Stream::default(), WatchCreateRequest::default());
+        let mut stream = Stream::default();
+        let plain = WatchCreateRequest::default();
         for id in [1, 2] {
             stream.watch(id, 2, &plain);
         }

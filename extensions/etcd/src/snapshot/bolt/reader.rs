@@ -66,7 +66,8 @@ impl<F: Read + Seek> Reader<F> {
             is_read,
             buckets: BTreeMap::new(),
         };
-        let (root, mut buckets) = (reader.page(meta.root)?, BTreeMap::new());
+        let root = reader.page(meta.root)?;
+        let mut buckets = BTreeMap::new();
         reader.walk(root, IS_BUCKET, |name, bucket| {
             buckets.insert(name.to_vec(), bucket.to_vec());
             Ok(())
@@ -105,7 +106,8 @@ impl<F: Read + Seek> Reader<F> {
         expected: u32,
         mut each: impl FnMut(&[u8], &[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        let (mut unvisited, mut last_key) = (Vec::new(), Vec::new());
+        let mut unvisited = Vec::new();
+        let mut last_key = Vec::new();
         loop {
             let siblings = unvisited.len();
             for element in
@@ -201,7 +203,8 @@ impl Meta {
 /// Parses the elements of a branch or leaf. Returns `None` for another kind of page, or if the elements exceed the page.
 fn elements(page: &[u8]) -> Option<Vec<Element<'_>>> {
     let mut header = page.get(8..HEADER_BYTES)?;
-    let (kind, count) = (header.get_u16_le(), usize::from(header.get_u16_le()));
+    let kind = header.get_u16_le();
+    let count = usize::from(header.get_u16_le());
     if kind != BRANCH && kind != LEAF {
         return None;
     }

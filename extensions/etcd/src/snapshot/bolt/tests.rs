@@ -54,10 +54,8 @@ fn written(entries: &Entries, chunk_bytes: usize) -> Vec<u8> {
 }
 
 fn read(file: &[u8]) -> io::Result<Entries> {
-    let (mut reader, mut found) = (
-        Reader::open(Cursor::new(file), file.len() as u64)?,
-        Vec::new(),
-    );
+    let mut reader = Reader::open(Cursor::new(file), file.len() as u64)?;
+    let mut found = Vec::new();
     for name in ["empty", "full", "missing"] {
         reader.read(name, |key, value| {
             found.push((Bytes::copy_from_slice(key), Bytes::copy_from_slice(value)));
@@ -69,7 +67,8 @@ fn read(file: &[u8]) -> io::Result<Entries> {
 
 /// Returns the offset, the kind and the number of elements of each page.
 fn pages(file: &[u8]) -> Vec<(usize, u16, u16)> {
-    let (mut pages, mut at) = (Vec::new(), 0);
+    let mut pages = Vec::new();
+    let mut at = 0;
     while at < file.len() {
         let mut header = &file[at + 8..];
         pages.push((at, header.get_u16_le(), header.get_u16_le()));
@@ -112,7 +111,8 @@ fn file_with_random_entries_round_trips() {
 fn read_flipped_bytes_yields_at_most_file_size() {
     let rng = &mut Prng::of(1, NodeId(1));
     let mut file = written(&entries(rng, 40, 1500), PAGE);
-    let (pages, mut refused) = (pages(&file), 0);
+    let pages = pages(&file);
+    let mut refused = 0;
     for _ in 0..4000 {
         // The start of a page holds the IDs, offsets and lengths that the reader follows.
         let at = pages[rng.below(pages.len() as u64) as usize].0 + rng.below(80) as usize;

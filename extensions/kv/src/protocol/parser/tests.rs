@@ -20,7 +20,9 @@ fn parse(bytes: &[u8]) -> (Vec<Vec<Bytes>>, Option<String>) {
 
 fn parse_in_pieces(bytes: &[u8], piece: usize) -> (Vec<Vec<Bytes>>, Option<String>) {
     let mut parser = parser();
-    let (mut input, mut words, mut commands) = (BytesMut::new(), Vec::new(), Vec::new());
+    let mut input = BytesMut::new();
+    let mut words = Vec::new();
+    let mut commands = Vec::new();
     for piece in bytes.chunks(piece) {
         input.put_slice(piece);
         loop {

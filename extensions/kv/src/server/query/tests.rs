@@ -40,14 +40,12 @@ fn query(line: &str) -> TimedQuery {
 
 /// Returns a store with more than `INLINE_VISITS_MAX` keys, which are set with `options` at log time 0.
 fn large_store(options: &str) -> Store {
-    let (mut store, at) = (
-        Store::default(),
-        ApplyContext {
-            index: Index(1),
-            offset: 0,
-            time: LogTime::ZERO,
-        },
-    );
+    let mut store = Store::default();
+    let at = ApplyContext {
+        index: Index(1),
+        offset: 0,
+        time: LogTime::ZERO,
+    };
     for number in 0..=INLINE_VISITS_MAX {
         store.apply(at, command(&format!("SET {number} v{options}")));
     }
@@ -56,7 +54,8 @@ fn large_store(options: &str) -> Store {
 
 /// Sends `lines` in 1 pipeline, and returns the encoded replies.
 async fn pipelined(node: Node<Store>, lines: &[&str]) -> BytesMut {
-    let (mut pipeline, mut out) = (Pipeline::new(node), BytesMut::new());
+    let mut pipeline = Pipeline::new(node);
+    let mut out = BytesMut::new();
     let mut waiting: Vec<_> = lines.iter().rev().map(|line| request(line)).collect();
     while !waiting.is_empty() || !pipeline.is_empty() {
         poll_fn(|cx| {
@@ -99,7 +98,8 @@ async fn write_during_keys_completes_and_is_not_seen() {
     let gate = Arc::new(RwLock::new(()));
     let closed = gate.write().await;
     for _ in 0..100 {
-        let (node, gate) = (node.clone(), gate.clone());
+        let node = node.clone();
+        let gate = gate.clone();
         let block = move |_: &Store, _| drop(gate.blocking_read());
         tokio::spawn(async move {
             node.query_with(ReadLevel::Linearizable, query("KEYS *"), block)

@@ -111,10 +111,8 @@ fn invalid_certificate_files_prevent_start() {
         refused(files, &[&read_error, "correct its path or its rights"]);
     }
     let [cert, key, ca] = good;
-    let (is_no_pem, begins) = (
-        "cannot be read as PEM",
-        "give what begins with -----BEGIN CERTIFICATE-----",
-    );
+    let is_no_pem = "cannot be read as PEM";
+    let begins = "give what begins with -----BEGIN CERTIFICATE-----";
     refused(
         ["rubbish", key, ca],
         &["the node's certificate", is_no_pem, begins],
@@ -205,10 +203,8 @@ fn sighup_with_invalid_certificate_keeps_previous() {
     let directory = Files::new().with_new_certificates();
     let mut cluster = Cluster::start_with(&as_strs(&options(&directory, "{id}")));
     cluster.kill(3);
-    let (certificate, key) = (
-        directory.path("node-3.pem"),
-        directory.path("node-3-key.pem"),
-    );
+    let certificate = directory.path("node-3.pem");
+    let key = directory.path("node-3-key.pem");
     let mut command = cluster.command(3);
     command.args([
         "--client-tls-cert",

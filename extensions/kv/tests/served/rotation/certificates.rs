@@ -71,7 +71,8 @@ fn start_encrypted(count: u64, authority: &Authority, options: &[&str]) -> Machi
 
 /// Waits until the page, the metrics and `quorate status` of machine 0 all show the problem `words`, or all show no expiry.
 fn wait_for_expiry_problem(machines: &Machines, words: &str, expected: bool) {
-    let (password, authority) = (secret("page", "old"), machines.files(0).path("ca.pem"));
+    let password = secret("page", "old");
+    let authority = machines.files(0).path("ca.pem");
     RERUN.until_blocking(words, || {
         let status = machines.quorate(
             0,
@@ -116,7 +117,8 @@ fn expiring_certificate_is_problem_until_renewed() {
 /// Follows the 3 steps of docs/rotation.md. In each step, a machine restarts while its peers are a step behind.
 #[test]
 fn rotation_of_authority_with_seeds_refuses_no_member() {
-    let (old, new) = (Authority::named("old"), Authority::named("new"));
+    let old = Authority::named("old");
+    let new = Authority::named("new");
     let mut machines = start_encrypted(3, &old, &[]);
     let both = [old.pem(), new.pem()].concat();
     for (trusted, issuer) in [(&both, &old), (&both, &new), (&new.pem(), &new)] {
@@ -146,7 +148,8 @@ fn rotation_of_authority_with_seeds_refuses_no_member() {
 
 #[test]
 fn unusable_certificate_fails_reload_and_warns_at_start() {
-    let (authority, foreign) = (Authority::default(), Authority::named("foreign"));
+    let authority = Authority::default();
+    let foreign = Authority::named("foreign");
     let mut machines = start_encrypted(3, &authority, &[]);
     let cases: [(_, Adjust, _); 3] = [
         (&foreign, |_| (), "ca.pem has signed the certificate"),

@@ -124,7 +124,8 @@ fn range_that_cannot_split_does_not_block_other_ranges() {
 #[test]
 fn dead_host_is_drained_after_timeout_and_its_vote_moves_first() {
     let mut model = Model::new(4, 4, 3, replacing());
-    let (host, interval) = (NodeId(2), model.config.interval);
+    let host = NodeId(2);
+    let interval = model.config.interval;
     model.host(2).down_for = Some(0);
     assert_eq!(
         model.round().waits,
@@ -208,7 +209,8 @@ fn plan_with_unreachable_host_excludes_it_and_says_so() {
 #[test]
 fn fluctuating_sizes_cause_no_lasting_moves() {
     for seed in 0..10 {
-        let (mut model, mut prng) = (Model::new(6, 60, 3, balancing()), Prng(seed));
+        let mut model = Model::new(6, 60, 3, balancing());
+        let mut prng = Prng(seed);
         model.add_host(7);
         let sizes: Vec<_> = model
             .groups()
@@ -235,19 +237,19 @@ fn fluctuating_sizes_cause_no_lasting_moves() {
 #[ignore = "takes long"]
 fn largest_cluster_gives_new_hosts_their_share() {
     for ranges in [1024, Map::PARTITIONS_MAX as u64] {
-        let (mut model, mut prng) = (
-            Model::new(48, ranges, 3, balancing().balance_leaders(true)),
-            Prng(1),
-        );
+        let mut model = Model::new(48, ranges, 3, balancing().balance_leaders(true));
+        let mut prng = Prng(1);
         (1..=96).for_each(|host| model.add_host(host).zone = Some((host % 3).to_string()));
         model.sizes = model
             .groups()
             .into_iter()
             .map(|group| (group, MIB + prng.below(63 * MIB)))
             .collect();
-        let (report, start) = (model.report(), Instant::now());
+        let report = model.report();
+        let start = Instant::now();
         let actions = decide(&model.map, &report, &model.history, &model.config).actions;
-        let (round, start) = (start.elapsed(), Instant::now());
+        let round = start.elapsed();
+        let start = Instant::now();
         let plan = Plan::with_report(&model.map, &report);
         println!(
             "{ranges} partitions: a round takes {round:?}, and a complete plan {:?}",

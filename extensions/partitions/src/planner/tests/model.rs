@@ -57,7 +57,8 @@ impl Model {
                 .map(|range| key(range * (u64::MAX / ranges)))
                 .collect(),
         );
-        let (mut map, ids) = (Map::default(), (1..=hosts).map(NodeId));
+        let mut map = Map::default();
+        let ids = (1..=hosts).map(NodeId);
         map.apply(Change::Started(Some(Layout {
             scheme,
             hosts: ids.clone().collect(),
@@ -249,11 +250,10 @@ impl Model {
 
     /// Makes one random change that the planner has not asked for.
     pub(super) fn disturb(&mut self, prng: &mut Prng) {
-        let (groups, count) = (self.groups(), self.hosts.len() as u64);
-        let (group, host) = (
-            groups[prng.below(groups.len() as u64) as usize],
-            1 + prng.below(count),
-        );
+        let groups = self.groups();
+        let count = self.hosts.len() as u64;
+        let group = groups[prng.below(groups.len() as u64) as usize];
+        let host = 1 + prng.below(count);
         let member = self.hosts_of(group)[prng.below(self.hosts_of(group).len() as u64) as usize];
         match prng.below(12) {
             0 => _ = self.host(host).down_for.get_or_insert(0),
@@ -317,10 +317,8 @@ impl Model {
     }
 
     fn group_report(&self, id: GroupId) -> GroupReport {
-        let (placement, leader) = (
-            self.map.placement(id).unwrap(),
-            self.leaders.get(&id).copied(),
-        );
+        let placement = self.map.placement(id).unwrap();
+        let leader = self.leaders.get(&id).copied();
         let replica = |host: NodeId| {
             let is_joining = placement.joining().contains(&host);
             let role = match host {
@@ -342,10 +340,8 @@ impl Model {
                 problem: None,
             }
         };
-        let (replicas, copies): (Vec<_>, _) = (
-            placement.replicas().map(replica).collect(),
-            placement.hosts().len(),
-        );
+        let replicas: Vec<_> = placement.replicas().map(replica).collect();
+        let copies: _ = placement.hosts().len();
         let health = match replicas
             .iter()
             .filter(|replica| replica.is_working_voter())

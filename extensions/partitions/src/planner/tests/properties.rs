@@ -61,11 +61,9 @@ fn random_model(prng: &mut Prng) -> Model {
     let config = config
         .clone()
         .replace_after(Some(config.interval * TIMEOUT_ROUNDS));
-    let (copies, zones, ranks) = (
-        [1, 3, 3, 3, 5][prng.below(5) as usize],
-        prng.below(5),
-        1 + prng.below(2),
-    );
+    let copies = [1, 3, 3, 3, 5][prng.below(5) as usize];
+    let zones = prng.below(5);
+    let ranks = 1 + prng.below(2);
     let mut model = Model::new(
         copies + prng.below(5),
         1 + prng.below(24),
@@ -190,7 +188,8 @@ impl Model {
 
     /// Plans a round, checks it and executes it.
     fn checked_round(&mut self) -> Result<Vec<Action>, Property> {
-        let (actions, before) = (self.decide().actions, self.in_progress());
+        let actions = self.decide().actions;
+        let before = self.in_progress();
         let mut groups = BTreeSet::new();
         let mut is_first = |action: &Action| match action {
             Action::ReplaceHost(_) => true,
@@ -205,15 +204,13 @@ impl Model {
         actions
             .iter()
             .try_for_each(|action| self.execute(*action).map_err(|_| VALID))?;
-        let (
-            after,
-            PlannerConfig {
-                moves_max,
-                splits_max,
-                transfers_max,
-                ..
-            },
-        ) = (self.in_progress(), &self.config);
+        let after = self.in_progress();
+        let PlannerConfig {
+            moves_max,
+            splits_max,
+            transfers_max,
+            ..
+        } = &self.config;
         let transfers = actions
             .iter()
             .filter(|action| matches!(action, Action::Transfer(_)))
@@ -297,7 +294,8 @@ impl Model {
 /// Runs 40 rounds with disturbances and slow changes, and then rounds without them until the planner stops. Returns all actions.
 fn random_run(seed: u64) -> Result<Vec<Action>, Property> {
     let mut prng = Prng(seed);
-    let (mut model, mut actions) = (random_model(&mut prng), Vec::new());
+    let mut model = random_model(&mut prng);
+    let mut actions = Vec::new();
     for _ in 0..40 {
         (0..prng.below(3)).for_each(|_| model.disturb(&mut prng));
         actions.extend(model.checked_round()?);

@@ -26,7 +26,8 @@ fn attempt(table: &mut Responses, id: RequestId, now_ms: u64, response: &[u8]) -
 
 #[test]
 fn retry_gets_response_until_client_expires() {
-    let (mut table, first) = (Responses::default(), id(1, 0, START_MS));
+    let mut table = Responses::default();
+    let first = id(1, 0, START_MS);
     assert_eq!(attempt(&mut table, first, START_MS, b"a"), Admission::New);
     let last_ms = START_MS + RETENTION_MS - 1;
     assert_eq!(
@@ -79,7 +80,8 @@ fn acknowledged_records_are_dropped_but_not_applied_again() {
 
 #[test]
 fn request_ahead_of_clock_is_rejected_without_record() {
-    let (mut table, early) = (Responses::default(), id(1, 0, START_MS + AHEAD_MS_MAX + 1));
+    let mut table = Responses::default();
+    let early = id(1, 0, START_MS + AHEAD_MS_MAX + 1);
     assert_eq!(
         attempt(&mut table, early, START_MS, b""),
         Admission::Untimely { now_ms: START_MS }
@@ -108,10 +110,15 @@ fn forget_all_rejects_earlier_requests_and_admits_restamped_requests() {
 /// Clients with skewed clocks overflow the table, and retry old requests. A copy is kept as a database would store it.
 #[test]
 fn random_requests_are_admitted_once_within_limits() {
-    let (response, mut counts) = (vec![7; 400 << 10], [0; 4]);
+    let response = vec![7; 400 << 10];
+    let mut counts = [0; 4];
     for seed in 0..4 {
-        let (mut prng, mut table, mut now_ms) = (Prng(seed), Responses::default(), START_MS);
-        let (mut sent, mut applied, mut buckets) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+        let mut prng = Prng(seed);
+        let mut table = Responses::default();
+        let mut now_ms = START_MS;
+        let mut sent = Vec::new();
+        let mut applied = BTreeSet::new();
+        let mut buckets = BTreeMap::new();
         for sequence in 0..400 {
             now_ms = now_ms + prng.below(3_000) - 500;
             let client = u128::from(prng.below(24)) << 123;

@@ -88,7 +88,8 @@ impl<S: Storage> Actor<S> {
     /// Records a new request. Each request has a client id of its own.
     pub(crate) fn request(&self, keys: Vec<Key>) -> Request {
         let writes = &mut self.history().writes;
-        let (value, issued_ms) = (writes.len(), self.partitions.clock().wall().0);
+        let value = writes.len();
+        let issued_ms = self.partitions.clock().wall().0;
         writes.push(Write {
             keys,
             invoked: self.process.stamp(),
@@ -144,7 +145,9 @@ impl<S: Storage> Actor<S> {
 
     /// Exports all partitions, and records the backup as reads.
     pub(crate) async fn back_up(&self) -> Result<Backup, Error> {
-        let (router, invoked, mut backup) = (self.router(), self.process.stamp(), Backup::new());
+        let router = self.router();
+        let invoked = self.process.stamp();
+        let mut backup = Backup::new();
         while let Some(export) =
             export::begin(router, backup.last().map(|(image, _)| &image.span)).await?
         {
@@ -167,26 +170,18 @@ impl<S: Storage> Actor<S> {
 
     /// Sends new requests, retries the requests of all hosts, scans, backs up, splits and moves.
     async fn run_retrying_client(self, requests: Arc<Mutex<Vec<Request>>>, hosts: u64) {
-        let (mut random, keys) = (
-            self.process.random("client"),
-            all_keys().collect::<Vec<_>>(),
-        );
+        let mut random = self.process.random("client");
+        let keys = all_keys().collect::<Vec<_>>();
         while !self.history().is_over {
             self.process
                 .sleep(Duration::from_millis(random.between(1, 800)))
                 .await;
-            let (key, other) = (
-                random.pick(&keys).unwrap().clone(),
-                random.pick(&keys).unwrap().clone(),
-            );
-            let (map, earlier) = (
-                self.partitions.map(),
-                random.pick(&requests.lock().unwrap()).cloned(),
-            );
-            let (group, to) = (
-                map.group_of(key.as_ref()).unwrap_or_default(),
-                random.between(1, hosts),
-            );
+            let key = random.pick(&keys).unwrap().clone();
+            let other = random.pick(&keys).unwrap().clone();
+            let map = self.partitions.map();
+            let earlier = random.pick(&requests.lock().unwrap()).cloned();
+            let group = map.group_of(key.as_ref()).unwrap_or_default();
+            let to = random.between(1, hosts);
             let from = map
                 .placement(group)
                 .and_then(|placement| random.pick(placement.hosts()))

@@ -40,7 +40,8 @@ pub(crate) struct DiskTable {
 impl DiskTable {
     pub(crate) fn open(directory: &Path) -> Result<Self, DiskError> {
         let path = directory.join("table.redb");
-        let (is_new, mut options) = (!path.exists(), File::options());
+        let is_new = !path.exists();
+        let mut options = File::options();
         let file = options
             .read(true)
             .write(true)
@@ -74,7 +75,8 @@ impl Drop for DiskTable {
 }
 
 fn execute(transaction: &WriteTransaction, command: DiskCommand) -> Result<usize, DiskError> {
-    let (mut table, mut position) = (transaction.open_table(ROWS)?, None);
+    let mut table = transaction.open_table(ROWS)?;
+    let mut position = None;
     match command {
         DiskCommand::Append(Append(keys, value)) => {
             for key in keys {
@@ -161,7 +163,9 @@ impl DiskPartition for DiskTable {
         range: &KeyRange,
         bytes_max: usize,
     ) -> Result<Option<Page<DiskCommand>>, DiskError> {
-        let (mut rest, mut page, mut bytes) = (self.rows(range)?, Rows::new(), 0);
+        let mut rest = self.rows(range)?;
+        let mut page = Rows::new();
+        let mut bytes = 0;
         while bytes < bytes_max
             && let Some((key, values)) = rest.pop_first()
         {

@@ -108,7 +108,8 @@ pub(super) fn retries<S: Storage>() -> Violations {
 pub(super) fn expired_retry<S: Storage>() -> Violations {
     let (mut cluster, requests) = Cluster::<S>::filled(2, 1);
     cluster.world.sim.run_for(301 * SECOND);
-    let (outcomes, violations) = (retry_all(&mut cluster, 1, &requests[..1]), cluster.finish());
+    let outcomes = retry_all(&mut cluster, 1, &requests[..1]);
+    let violations = cluster.finish();
     assert!(
         matches!(outcomes[..], [Once::Untimely { .. }]) || !violations.is_empty(),
         "{outcomes:?}"
@@ -181,8 +182,8 @@ async fn send_images<S: Storage>(
 }
 
 fn import_with_power_loss<S: Storage>() -> Violations {
-    let ((backup, rows), mut target) =
-        (backup_of_two_ranges::<S>(), Cluster::<S>::new(5, 4, false));
+    let (backup, rows) = backup_of_two_ranges::<S>();
+    let mut target = Cluster::<S>::new(5, 4, false);
     let first_attempt = backup.clone();
     target.world.run_ok_on(4, async |actor| {
         actor.partitions.ready().await?;
@@ -238,11 +239,12 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, Error>, words: &str) {
 pub(super) fn write_before_fence<S: Storage>() -> Violations {
     let mut cluster = Cluster::<S>::new(6, 1, false);
     let fenced = cluster.world.run_ok_on(1, async |actor| {
-        let (router, step) = (actor.router(), |step| Step::Import {
+        let router = actor.router();
+        let step = |step| Step::Import {
             id: IMPORT,
             span: all(),
             step,
-        });
+        };
         actor.partitions.ready().await?;
         let Progress::Watching(index) = router.send_step(FIRST, &step(ImportStep::Watch)).await?
         else {
@@ -268,9 +270,11 @@ pub(super) fn write_before_fence<S: Storage>() -> Violations {
 }
 
 fn damaged_image<S: Storage>() -> Violations {
-    let ((backup, _), mut target) = (backup_of_two_ranges::<S>(), Cluster::<S>::new(7, 1, false));
+    let (backup, _) = backup_of_two_ranges::<S>();
+    let mut target = Cluster::<S>::new(7, 1, false);
     target.world.run_ok_on(1, async move |actor| {
-        let (router, (image, chunks)) = (actor.router(), &backup[0]);
+        let router = actor.router();
+        let (image, chunks) = &backup[0];
         actor.partitions.ready().await?;
         assert_refused(
             import::begin(router, IMPORT, &image.span).await,
@@ -378,10 +382,8 @@ fn sizes<S: Storage>() -> Violations {
     REPORTS_SIZE.set(false);
     let (mut cluster, _) = Cluster::<S>::filled(9, 1);
     cluster.world.run_ok_on(1, async |actor| {
-        let (replica, clock) = (
-            actor.partitions.context().replica(FIRST).unwrap(),
-            actor.partitions.clock(),
-        );
+        let replica = actor.partitions.context().replica(FIRST).unwrap();
+        let clock = actor.partitions.clock();
         let before = replica.size_bytes(clock.now()).await?;
         actor.write_once(&["e", "f", "g", "h"]).await?;
         let grown = replica.size_bytes(clock.now()).await?;
@@ -460,7 +462,8 @@ fn replica_on_disk_without_log_keeps_old_database_as_orphan() {
 }
 
 fn check_random_faults<S: Storage>(seeds: Range<u64>, seconds: u32) {
-    let (mut acknowledged, mut splits) = (0, 0);
+    let mut acknowledged = 0;
+    let mut splits = 0;
     for seed in seeds {
         let mut cluster = Cluster::<S>::new(seed, 4, true);
         cluster.world.run_with_faults(seconds * SECOND, |_| ());

@@ -302,7 +302,8 @@ impl Recorder {
         } = self.groups.get_mut(&start).unwrap();
         *position = (at.index, at.offset);
         let reply = tablet.apply(at, command.clone());
-        let (group, after) = (*number, tablet.clone());
+        let group = *number;
+        let after = tablet.clone();
         self.record_command(group, (replica, &after), command.clone(), reply);
         self.events.push(contents(group, &after, &self.decided));
     }
@@ -413,7 +414,8 @@ impl Recorder {
                 .get_or_insert_with(|| format!("the split at {at:?}"));
             return;
         };
-        let (group, new) = (self.groups[&start].number, self.groups.len() + 1);
+        let group = self.groups[&start].number;
+        let new = self.groups.len() + 1;
         self.open(|new, old| *new == start || old == group);
         let tablet = self.groups.get_mut(&start).unwrap().tablet.split_off(&at);
         let half = Group {

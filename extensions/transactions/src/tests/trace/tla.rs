@@ -77,7 +77,9 @@ pub(super) fn module(events: &[Event]) -> String {
         lines,
         ..
     } = printer;
-    let (keys, cuts, lines) = (keys.0.len(), set(cuts), lines.join(",\n"));
+    let keys = keys.0.len();
+    let cuts = set(cuts);
+    let lines = lines.join(",\n");
     format!(
         "---- MODULE Recording ----\nEXTENDS Integers\nRecordedKeys == 1..{keys}\nRecordedGroups == 1..{groups}\n\
          RecordedCuts == {cuts}\nEvents == <<\n{lines}\n>>\n====\n"
@@ -118,7 +120,8 @@ impl Printer {
     }
 
     fn attempt(&mut self, Attempt { name, number }: &Attempt) -> String {
-        let (primary, number) = (self.keys.of(&name.primary), self.numbers.of(number));
+        let primary = self.keys.of(&name.primary);
+        let number = self.numbers.of(number);
         format!(
             "[name |-> {}, primary |-> {primary}, number |-> {number}]",
             self.names.of(name)
@@ -216,7 +219,8 @@ impl Printer {
         } else {
             NONE
         };
-        let (key, value) = (self.keys.of(key), self.value(version.value.as_ref()));
+        let key = self.keys.of(key);
+        let value = self.value(version.value.as_ref());
         let intents = set(intent.iter().map(|(holder, Write(value))| {
             format!(
                 "<<{}, {}>>",
@@ -304,10 +308,8 @@ impl Printer {
                 timestamp,
                 rows,
             } => {
-                let (is_newest, time) = (
-                    boolean(timestamp.is_none()),
-                    timestamp.unwrap_or(HybridTime::MAX),
-                );
+                let is_newest = boolean(timestamp.is_none());
+                let time = timestamp.unwrap_or(HybridTime::MAX);
                 let rows = set(rows.iter().map(|row| self.row(row)));
                 (
                     "Read",
@@ -357,7 +359,8 @@ impl Printer {
 
     /// Prints a step of two-phase commit. The specification has no queues, holds, alarms or bulk loads.
     fn step(&mut self, group: usize, step: &Step, reply: &Reply, is_decided: bool) {
-        let (none, no_ranges) = (Conditions::default(), &Vec::new());
+        let none = Conditions::default();
+        let no_ranges = &Vec::new();
         let (conditions, ranges) = match step {
             Step::PrepareIf { conditions, .. } => (&**conditions, no_ranges),
             Step::CommitIf {
@@ -391,7 +394,8 @@ impl Printer {
                 Reply::Prepared(time),
             ) => {
                 let touches = self.touches(accesses, conditions);
-                let (attempt, request) = (self.attempt(attempt), self.request(&touches, *after));
+                let attempt = self.attempt(attempt);
+                let request = self.request(&touches, *after);
                 (
                     "Prepare",
                     format!(

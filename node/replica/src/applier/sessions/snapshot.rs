@@ -129,7 +129,8 @@ fn decode(from: &mut Bytes) -> Result<(SessionId, Session), TryGetError> {
         let cached = match from.try_get_u32_le()? {
             TOO_LARGE => CachedResponse::TooLarge,
             len => {
-                let (requested, available) = (len as usize, from.remaining());
+                let requested = len as usize;
+                let available = from.remaining();
                 if requested > available {
                     return Err(TryGetError {
                         requested,

@@ -169,8 +169,11 @@ proptest! {
 
     #[test]
     fn sessions_random_operations_match_model_and_apply_once(steps in prop::collection::vec(step(), 1..120)) {
-        let (mut sessions, mut naive) = (Sessions::new(LIMITS), Naive::default());
-        let (mut now, mut opened, mut applied) = (1_000, 0, BTreeSet::new());
+        let mut sessions = Sessions::new(LIMITS);
+        let mut naive = Naive::default();
+        let mut now = 1_000;
+        let mut opened = 0;
+        let mut applied = BTreeSet::new();
         for (count, step) in steps.into_iter().enumerate() {
             match step {
                 Step::Open { idle_max_ms } => {

@@ -37,7 +37,8 @@ const STORE_BYTES: &str = "a7000000000000000000000000000000";
 
 /// Returns a message of each kind, with its encoding in protocol version 1 without the store ID.
 fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
-    let (incarnation, asked) = (Incarnation(8), Time(3));
+    let incarnation = Incarnation(8);
+    let asked = Time(3);
     let reading = ClockReading {
         wall: Some(LogTime(9)),
         log: None,
@@ -124,7 +125,8 @@ fn golden() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
 }
 
 fn placement_messages() -> [(PeerMessage<TestMessage>, &'static str); 3] {
-    let (generation, nanos) = (Generation::new(7, NodeId(2)), Duration::from_nanos);
+    let generation = Generation::new(7, NodeId(2));
+    let nanos = Duration::from_nanos;
     let rank = Rank {
         engine_priority: 4,
         is_in_preferred_zone: true,
@@ -236,9 +238,12 @@ fn placement_reasons() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
 }
 
 fn admin_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
-    let (generation, incarnation, sequence) = (Generation::new(7, NodeId(2)), Incarnation(8), 4);
+    let generation = Generation::new(7, NodeId(2));
+    let incarnation = Incarnation(8);
+    let sequence = 4;
     let membership = Membership::of_voters([NodeId(1), NodeId(2)]).expect("a few members");
-    let (node, address) = (NodeId(5), "b:7".to_owned());
+    let node = NodeId(5);
+    let address = "b:7".to_owned();
     let request = |request| PeerMessage::AdminRequest {
         generation,
         incarnation,
@@ -315,7 +320,10 @@ fn other_messages() -> Vec<(PeerMessage<TestMessage>, &'static str)> {
         generation,
         membership: membership.clone(),
     };
-    let (incarnation, sequence, id, index) = (Incarnation(8), 4, ReadId(3), Index(5));
+    let incarnation = Incarnation(8);
+    let sequence = 4;
+    let id = ReadId(3);
+    let index = Index(5);
     let refused = |reason| PeerMessage::ForwardRefused {
         incarnation,
         sequence,
@@ -519,7 +527,8 @@ fn invalid_fields_are_rejected() {
 /// Release 0.1.0 treats a clock query as a lease read, and rejects it.
 #[test]
 fn clock_query_answered_as_read_decodes_as_empty_reading() {
-    let (incarnation, asked) = (Incarnation(8), Time(3));
+    let incarnation = Incarnation(8);
+    let asked = Time(3);
     let query_id: ReadId = ReadId(3 | 1 << 63);
     let response = PeerMessage::<TestMessage>::ReadResponse {
         incarnation,

@@ -173,7 +173,8 @@ impl ApplyQueue {
     /// Requests a read of the next entries, up to `upto`, from disk. `epoch` is the log's truncation count.
     pub(crate) fn read_upto(&mut self, upto: Index, epoch: u64, cx: &mut Context) {
         if !std::mem::replace(&mut self.loading, true) {
-            let (range, bytes_max) = (self.next..upto.next(), cx.config.inflight_frame_bytes_max);
+            let range = self.next..upto.next();
+            let bytes_max = cx.config.inflight_frame_bytes_max;
             cx.actions.push(Action::Load(Load {
                 purpose: LoadPurpose::Apply,
                 range,

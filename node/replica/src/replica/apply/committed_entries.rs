@@ -109,7 +109,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if first <= self.log.compacted {
             return AppliedEntries::Compacted(self.log.compacted);
         }
-        let (last, mut bytes) = (self.apply.queue.applied().min(self.log.commit), 0);
+        let last = self.apply.queue.applied().min(self.log.commit);
+        let mut bytes = 0;
         let cached = (first.0..=last.0).map_while(|index| self.log.cache.get(Index(index)));
         let fits = |entry: &&Entry| {
             let has_space = bytes < bytes_max;

@@ -93,7 +93,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Handles a failed read of the log. Stops the node, unless the read is for a peer and a compaction removes the damaged entries.
     #[cold]
     pub(super) fn load_failed(&mut self, load: &Load, error: &StorageError) {
-        let (repairs, first) = (&mut self.apply.repairs, load.range.start);
+        let repairs = &mut self.apply.repairs;
+        let first = load.range.start;
         let was_repaired =
             first <= self.log.compacted && matches!(error, StorageError::Corrupt { .. });
         if matches!(load.purpose, LoadPurpose::Peer(_))
@@ -108,14 +109,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Makes a snapshot due if a repair, a peer or an earlier failure needs it. Proposes an entry if a repair needs a higher index.
     #[cold]
     pub(super) fn advance_repairs(&mut self) {
-        let (
-            now,
-            Repairs {
-                needed,
-                failed_loads,
-                ..
-            },
-        ) = (self.cx.now, &mut self.apply.repairs);
+        let now = self.cx.now;
+        let Repairs {
+            needed,
+            failed_loads,
+            ..
+        } = &mut self.apply.repairs;
         let ended: Vec<Load> = failed_loads
             .extract_if(.., |load| load.range.start > needed.compact_upto)
             .collect();

@@ -106,7 +106,8 @@ mod tests {
 
     #[test]
     fn member_sent_end_of_log_stops_lagging() {
-        let (now, mut retention) = (Time::ZERO, LogRetention::new(TIMEOUT));
+        let now = Time::ZERO;
+        let mut retention = LogRetention::new(TIMEOUT);
         retention.retain_for(now, PEER, Index(10));
         retention.record_sent(now, &sent(10, 14), Index(20));
         assert_eq!(retention.lowest_needed(now), Index(15));
@@ -122,7 +123,8 @@ mod tests {
 
     #[test]
     fn sent_entries_beyond_hole_do_not_advance_member() {
-        let (now, mut retention) = (Time::ZERO, LogRetention::new(TIMEOUT));
+        let now = Time::ZERO;
+        let mut retention = LogRetention::new(TIMEOUT);
         retention.retain_for(now, PEER, Index(10));
         retention.record_sent(now, &sent(20, 20), Index(20));
         assert_eq!(retention.lowest_needed(now), Index(10));

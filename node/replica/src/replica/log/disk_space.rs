@@ -80,7 +80,8 @@ mod tests {
 
     #[test]
     fn leader_with_full_disk_retries_transfer_periodically() {
-        let (mut leader, mut space) = (context(1), DiskSpaceMonitor::new());
+        let mut leader = context(1);
+        let mut space = DiskSpaceMonitor::new();
         assert!(!space.is_transfer_due(&leader));
         space.set_disk_space(DiskSpace::Scarce, &mut leader);
         assert!(space.is_transfer_due(&leader) && !space.is_transfer_due(&leader));

@@ -120,7 +120,8 @@ fn encode_block<'a>(
     mut entries: impl Iterator<Item = &'a Entry> + Clone,
     range: EntryRange,
 ) -> Block {
-    let (mut last, mut bytes) = (range.first, 0);
+    let mut last = range.first;
+    let mut bytes = 0;
     let fits = |entry: &&Entry| {
         let bytes_with_entry = bytes + Attachment::encoded_len_max(entry);
         let fits =
@@ -173,7 +174,8 @@ mod tests {
 
     #[test]
     fn cached_block_after_overwrite_or_truncation_is_discarded() {
-        let (mut blocks, mut cache) = (EntryBlocks::default(), Cache::new(1 << 20));
+        let mut blocks = EntryBlocks::default();
+        let mut cache = Cache::new(1 << 20);
         [entry(1, "a"), entry(2, "b")]
             .into_iter()
             .for_each(|entry| cache.put(entry));
@@ -198,7 +200,8 @@ mod tests {
 
     #[test]
     fn fill_over_byte_limit_sends_at_least_first_entry() {
-        let (mut cache, entries) = (Cache::new(1 << 20), [entry(1, "aa"), entry(2, "b")]);
+        let mut cache = Cache::new(1 << 20);
+        let entries = [entry(1, "aa"), entry(2, "b")];
         let both = entries
             .iter()
             .map(Attachment::encoded_len_max)
@@ -214,7 +217,8 @@ mod tests {
 
     #[test]
     fn loaded_entries_after_truncation_are_discarded() {
-        let (mut blocks, cache) = (EntryBlocks::default(), Cache::new(1 << 20));
+        let mut blocks = EntryBlocks::default();
+        let cache = Cache::new(1 << 20);
         let range = EntryRange {
             first: Index(1),
             last: Index(1),

@@ -103,7 +103,8 @@ impl LogClock {
     /// Sends a clock query to all other voters, and schedules the next poll.
     #[cold]
     fn poll(&mut self, members: &Membership, cx: &mut Context) {
-        let (node, incarnation) = (cx.identity.node, cx.identity.incarnation);
+        let node = cx.identity.node;
+        let incarnation = cx.identity.incarnation;
         self.polled_in = cx.engine_status.generation;
         let others = members
             .voters()
@@ -212,16 +213,12 @@ impl LogClock {
         let Some((ahead_ms, other_ahead_ms)) = skews else {
             return false;
         };
-        let (skew, skew_max) = (
-            Duration::from_millis(ahead_ms.unsigned_abs()),
-            cx.config.clock_ahead_max,
-        );
+        let skew = Duration::from_millis(ahead_ms.unsigned_abs());
+        let skew_max = cx.config.clock_ahead_max;
         match self.skew {
             None if skew > skew_max => {
-                let (seconds, direction) = (
-                    skew.as_secs(),
-                    if ahead_ms > 0 { "ahead of" } else { "behind" },
-                );
+                let seconds = skew.as_secs();
+                let direction = if ahead_ms > 0 { "ahead of" } else { "behind" };
                 cx.warn(format!(
                     "this node's wall clock is {seconds} s {direction} those of the other members; set it right, \
                      and see that it is kept so (NTP). Log time follows the other members' clocks"
@@ -270,8 +267,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         } else {
             timing.election_timeout_max * 2
         };
-        let (members, may_have_sessions) =
-            (self.engine.membership(), self.apply.snapshot > Index::ZERO);
+        let members = self.engine.membership();
+        let may_have_sessions = self.apply.snapshot > Index::ZERO;
         if self
             .log_clock
             .exchange(members, timeout, may_have_sessions, &mut self.cx)

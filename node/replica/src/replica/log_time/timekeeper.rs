@@ -147,7 +147,8 @@ impl Timekeeper {
         };
         self.has_new_report |= !self.is_settled(now);
         let offset = |reading_time| Offset::of(reading_time, read_at);
-        let (wall, log) = (reading.wall.map(offset), reading.log.map(offset));
+        let wall = reading.wall.map(offset);
+        let log = reading.log.map(offset);
         self.others.insert(
             from,
             ClockOffsets {

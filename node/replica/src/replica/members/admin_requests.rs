@@ -308,7 +308,8 @@ impl AdminRequests {
         sequence: u64,
         cx: &mut Context,
     ) -> Option<AdminRequest> {
-        let (leader, pending) = (cx.engine_status.leader?, self.pending.get_mut(&sequence)?);
+        let leader = cx.engine_status.leader?;
+        let pending = self.pending.get_mut(&sequence)?;
         pending.forwarded_to = Some(cx.engine_status.generation);
         pending.resend_at = cx.now + cx.config.election_timeout_max;
         if leader == cx.identity.node {
@@ -358,7 +359,8 @@ impl PendingRequest {
     }
 
     fn send(&self, leader: NodeId, sequence: u64, cx: &mut Context) {
-        let (generation, incarnation) = (cx.engine_status.generation, cx.identity.incarnation);
+        let generation = cx.engine_status.generation;
+        let incarnation = cx.identity.incarnation;
         let request = self.request.clone();
         cx.send(
             leader,
@@ -409,7 +411,8 @@ mod tests {
 
     /// Returns a node that has forwarded a request to the leader, with the request's sequence number.
     fn forwarded() -> (AdminRequests, u64, Context) {
-        let (mut requests, mut cx) = (AdminRequests::new(), context(2));
+        let mut requests = AdminRequests::new();
+        let mut cx = context(2);
         requests.queue(AdminRequest::Promote { node: NodeId(3) }, false, 7, &cx);
         let sequence = requests.advance(&Membership::default(), None, &mut cx)[0];
         assert_eq!(requests.forward_to_leader(sequence, &mut cx), None);

@@ -97,13 +97,11 @@ impl<O: Clone> Bootstrap<O> {
         if !is_new || knows_all || !initial.is_voter(identity.node) {
             return None;
         }
-        let (mut summary, state) = (
-            summary.clone(),
-            InitialState {
-                index: first_mark.index,
-                ..InitialState::BLANK
-            },
-        );
+        let mut summary = summary.clone();
+        let state = InitialState {
+            index: first_mark.index,
+            ..InitialState::BLANK
+        };
         summary.snapshot = Some(first_mark);
         let warn_at = setup.now + setup.timing.election_timeout_max;
         let (setup, query_interval) = (setup.clone(), setup.timing.heartbeat);
@@ -442,7 +440,8 @@ impl<O: Clone> Members<O> {
         else {
             return false;
         };
-        let (own_store, is_known) = (cx.identity.store, verdict.accepts(cx.identity.store));
+        let own_store = cx.identity.store;
+        let is_known = verdict.accepts(cx.identity.store);
         // A restored log may continue only the cluster that began with the same state.
         let is_foreign = |origin: &Origin| {
             let is_restored = bootstrap.summary.snapshot_index() > Index::ZERO;

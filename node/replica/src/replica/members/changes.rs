@@ -74,7 +74,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     #[cold]
     pub(crate) fn exchange_versions(&mut self) {
         let is_bootstrapping = self.members.is_bootstrapping();
-        let (effective, versions) = (self.engine.membership(), &mut self.members.versions);
+        let effective = self.engine.membership();
+        let versions = &mut self.members.versions;
         if !is_bootstrapping {
             versions.broadcast_schema_digest(effective, &mut self.cx);
         }
@@ -92,7 +93,9 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         if !E::CAPABILITIES.membership_change {
             return;
         }
-        let (effective, members, cx) = (self.engine.membership(), &mut *self.members, &mut self.cx);
+        let effective = self.engine.membership();
+        let members = &mut *self.members;
+        let cx = &mut self.cx;
         let peers = &mut members.peers;
         peers.discovery.discover(effective, &members.versions, cx);
         peers.unknown.review(effective, cx);
@@ -206,7 +209,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Passes a request to the engine once its new quorum is confirmed. Each call applies the request to the current membership, which may
     /// change during the wait.
     fn continue_admin_request(&mut self, check: QuorumCheck) {
-        let (id, effective) = (check.id, self.engine.membership());
+        let id = check.id;
+        let effective = self.engine.membership();
         let is_forced =
             AdminSequence::decode(id.sequence).is_some_and(AdminSequence::skips_quorum_check);
         let outcome = match check.request.apply(effective) {

@@ -40,7 +40,8 @@ impl<O> Members<O> {
 
     /// Requests this node's promotion if it is a returning learner. A rejected request is repeated periodically.
     pub(crate) fn request_promotion(&mut self, effective: &Membership, cx: &Context) {
-        let (node, interval) = (cx.identity.node, cx.config.election_timeout_max * 4);
+        let node = cx.identity.node;
+        let interval = cx.config.election_timeout_max * 4;
         if self.removal.is_promotion_due(cx.now, interval)
             && effective.returns(node)
             && cx.is_listed_in(effective)

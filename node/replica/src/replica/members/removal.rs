@@ -42,8 +42,10 @@ impl RemovalDetector {
     fn new(me: NodeId, at: Index, members: Membership, is_initial: bool) -> Self {
         let was_member = is_initial || members.contains(me);
         let returns = members.returns(me);
-        let (removed, query_at) = (None, None);
-        let (promotion_at, deadline) = (Time::ZERO, Time::MAX);
+        let removed = None;
+        let query_at = None;
+        let promotion_at = Time::ZERO;
+        let deadline = Time::MAX;
         Self {
             me,
             members,

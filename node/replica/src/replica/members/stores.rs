@@ -244,7 +244,9 @@ mod tests {
 
     #[test]
     fn unrecorded_store_is_rejected_until_it_names_later_entry() {
-        let (mut cx, peer, [recorded, other]) = (context(2), NodeId(2), [7, 8].map(StoreId));
+        let mut cx = context(2);
+        let peer = NodeId(2);
+        let [recorded, other] = [7, 8].map(StoreId);
         let effective = Membership::of_voters([1, 2].map(NodeId))
             .unwrap()
             .with_store(peer, recorded)

@@ -181,7 +181,8 @@ mod tests {
     #[test]
     fn update_sets_addresses_at_once_and_removes_peers_later() {
         let mut peers = TransportPeers::new(Duration::from_secs(1), &LogSummary::default());
-        let (two, three) = (voters(&[1, 3]), voters(&[1, 2, 3]));
+        let two = voters(&[1, 3]);
+        let three = voters(&[1, 2, 3]);
         assert_eq!(
             update(&mut peers, Time(0), &three, 0),
             [],
@@ -232,7 +233,8 @@ mod tests {
         ]
         .map(|members| update(&mut peers, Time(0), members, 0));
         let change = |store| vec![Action::SetStore(NodeId(2), store)];
-        let (first, again) = (change(Some(StoreId(7))), change(Some(StoreId(8))));
+        let first = change(Some(StoreId(7)));
+        let again = change(Some(StoreId(8)));
         assert_eq!(
             actions_taken,
             [
@@ -252,7 +254,8 @@ mod tests {
     fn uncommitted_addresses_apply_until_index_is_committed() {
         let at = |address| voters(&[1, 2]).with_address(NodeId(2), address).unwrap();
         let mut summary = LogSummary::default();
-        let (proposal, time) = (ProposalId::default(), LogTime::ZERO);
+        let proposal = ProposalId::default();
+        let time = LogTime::ZERO;
         let moved = Entry::new(EntryKind::Membership, 0, proposal, time, at("b:1").encode());
         summary.replay(&Op::Put(Entry {
             index: Index(7),

@@ -235,7 +235,8 @@ impl Versions {
 
     /// Sends this node's version to `to`. With `asks`, requests the receiver's version.
     pub(crate) fn send_version(&self, to: NodeId, asks: bool, cx: &mut Context) {
-        let (version, schema) = (self.own, self.schemas.own_digest());
+        let version = self.own;
+        let schema = self.schemas.own_digest();
         let supports_health = cx.health_enabled_at.is_some();
         cx.send(
             to,
@@ -302,7 +303,8 @@ impl Versions {
         is_bootstrapping: bool,
         cx: &mut Context,
     ) -> Option<ClusterVersion> {
-        let (me, timeout) = (cx.identity.node, cx.config.election_timeout_max);
+        let me = cx.identity.node;
+        let timeout = cx.config.election_timeout_max;
         let has_no_peers = is_bootstrapping || !members.contains(me);
         if has_no_peers != self.has_no_peers {
             (self.has_no_peers, self.ahead_since, self.waited) = (has_no_peers, None, None);

@@ -96,7 +96,8 @@ pub(super) fn write_latency(
     let mut to_voters: Vec<Duration> = voters.iter().copied().filter_map(round_trip).collect();
     to_voters.sort_unstable();
     let commit = *to_voters.get(quorum.checked_sub(1)?)?;
-    let (mut weighted_nanos, mut weights) = (0_u128, 0_u128);
+    let mut weighted_nanos = 0_u128;
+    let mut weights = 0_u128;
     for &(writer, weight) in writers {
         let nanos = round_trip(writer)?.as_nanos().saturating_mul(weight.into());
         weighted_nanos = weighted_nanos.saturating_add(nanos);
@@ -166,11 +167,9 @@ mod tests {
 
     #[test]
     fn successor_skips_unready_voter_and_waits_for_newly_ready_voter() {
-        let (leader, second, best) = (
-            voter(1, (0, false, 0), 1),
-            voter(2, (0, false, 1), 1),
-            voter(3, (0, false, 2), 1),
-        );
+        let leader = voter(1, (0, false, 0), 1);
+        let second = voter(2, (0, false, 1), 1);
+        let best = voter(3, (0, false, 2), 1);
         let chosen = |ready_reports| {
             successor(
                 &leader,

@@ -53,8 +53,10 @@ impl Placement {
         engine: &impl Engine,
         cx: &Context,
     ) -> (Candidate, Vec<Candidate>) {
-        let (me, measurements) = (cx.identity.node, self.measurements.as_ref());
-        let (voters, quorum) = (engine.membership().voters(), engine.commit_quorum());
+        let me = cx.identity.node;
+        let measurements = self.measurements.as_ref();
+        let voters = engine.membership().voters();
+        let quorum = engine.commit_quorum();
         let writers = measurements
             .map(|measurements| measurements.writers(me))
             .unwrap_or_default();
@@ -127,7 +129,8 @@ impl Placement {
 
     /// Returns whether `node` is a voter whose log has caught up, in a cluster without a membership change.
     fn has_caught_up(&self, node: NodeId, engine: &impl Engine) -> bool {
-        let (members, mut progress) = (engine.membership(), Vec::new());
+        let members = engine.membership();
+        let mut progress = Vec::new();
         engine.progress(&mut progress);
         let peer = progress.iter().find(|peer| peer.peer == node);
         members.is_voter(node)
@@ -191,7 +194,8 @@ impl Placement {
 
     /// Records a transfer that this leader has begun, and announces it to the members that report.
     pub(crate) fn announce(&mut self, to: Option<NodeId>, reason: MoveReason, cx: &mut Context) {
-        let (generation, from) = (cx.engine_status.generation, cx.identity.node);
+        let generation = cx.engine_status.generation;
+        let from = cx.identity.node;
         let deadline = cx.now + cx.config.election_timeout_max;
         self.transfer = Some(Transfer {
             generation,

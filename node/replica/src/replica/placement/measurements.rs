@@ -100,10 +100,8 @@ mod tests {
 
     #[test]
     fn round_trips_use_recent_samples_of_reachable_member() {
-        let (mut measurements, members) = (
-            Measurements::default(),
-            Membership::of_voters([ME, PEER]).unwrap(),
-        );
+        let mut measurements = Measurements::default();
+        let members = Membership::of_voters([ME, PEER]).unwrap();
         let mut round = |sample_ms: Option<u64>| {
             measurements.begin_round(&members, ME);
             sample_ms
@@ -127,10 +125,8 @@ mod tests {
 
     #[test]
     fn writer_without_new_writes_is_dropped() {
-        let (mut measurements, members) = (
-            Measurements::default(),
-            Membership::of_voters([ME, PEER]).unwrap(),
-        );
+        let mut measurements = Measurements::default();
+        let members = Membership::of_voters([ME, PEER]).unwrap();
         measurements.record_writes(ME, 1000);
         measurements.begin_round(&members, ME);
         assert_eq!(measurements.writers(ME), [(ME, 750 * WRITE_WEIGHT)]);

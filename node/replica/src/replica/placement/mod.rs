@@ -190,7 +190,8 @@ impl Placement {
 
     /// Follows the engine's leadership: ends the previous term, and completes an announced transfer.
     fn observe_leader(&mut self, cx: &Context) {
-        let (generation, leader) = (cx.engine_status.generation, cx.engine_status.leader);
+        let generation = cx.engine_status.generation;
+        let leader = cx.engine_status.leader;
         self.transfer.take_if(|transfer| cx.now > transfer.deadline);
         if self.term.map(|term| (term.generation, term.leader))
             != leader.map(|leader| (generation, leader))
@@ -302,7 +303,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
     /// Measures the round trips, and sends a follower's report or updates a leader's reason.
     #[cold]
     fn run_placement_round(&mut self) {
-        let (rank, can_lead) = (self.rank(), self.can_lead());
+        let rank = self.rank();
+        let can_lead = self.can_lead();
         let Self {
             placement: Some(placement),
             engine,
@@ -312,7 +314,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
         else {
             return;
         };
-        let (members, me) = (engine.membership(), cx.identity.node);
+        let members = engine.membership();
+        let me = cx.identity.node;
         placement.round_at = cx.now + rounds(1, cx);
         placement.commits = [
             placement.commits[1],
@@ -356,14 +359,12 @@ impl<E: Engine, P, R> Replica<E, P, R> {
                     .as_ref()
                     .map(Measurements::median_round_trips)
                     .unwrap_or_default();
-                let (report, last_move) = (
-                    Report {
-                        rank,
-                        can_lead,
-                        round_trips,
-                    },
-                    placement.status.last_move,
-                );
+                let report = Report {
+                    rank,
+                    can_lead,
+                    round_trips,
+                };
+                let last_move = placement.status.last_move;
                 cx.send(
                     leader,
                     PeerMessage::Placement(PlacementMessage::Report {

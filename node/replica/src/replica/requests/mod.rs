@@ -57,7 +57,8 @@ impl Limit {
 
 impl<P, R> Requests<P, R> {
     pub(crate) fn new(identity: &Identity, config: &NodeConfig) -> Self {
-        let (timing, deadline) = (config.timing(), config.request_deadline);
+        let timing = config.timing();
+        let deadline = config.request_deadline;
         Self {
             proposals: Proposals::new(identity.clone(), deadline, config.entry_bytes_max),
             reads: Reads::new(
@@ -185,10 +186,8 @@ mod tests {
 
     #[test]
     fn aborted_proposal_is_retried_after_committed_entries_dispatch() {
-        let (cx, [earlier, later]) = (
-            context(2),
-            [1, 2].map(|term| Generation::new(term, NodeId(2))),
-        );
+        let cx = context(2);
+        let [earlier, later] = [1, 2].map(|term| Generation::new(term, NodeId(2)));
         let mut requests = Requests::<_, ()>::new(&cx.identity, &cx.config);
         requests
             .proposals

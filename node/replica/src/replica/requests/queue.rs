@@ -88,7 +88,8 @@ impl<P> ProposalBatch<P> {
         tickets: Vec<P>,
         deadline: Time,
     ) -> Self {
-        let (later_deadlines, expired) = (VecDeque::new(), Position::default());
+        let later_deadlines = VecDeque::new();
+        let expired = Position::default();
         Self {
             kind,
             count,
@@ -146,11 +147,9 @@ impl<P> ProposalBatch<P> {
             return tickets;
         }
         let commands = Commands::new(count, body.slice(expired.bytes..)).filter_map(Result::ok);
-        let (mut body, mut taken, mut later_deadlines) = (
-            BytesMut::new(),
-            Vec::new(),
-            later_deadlines.into_iter().peekable(),
-        );
+        let mut body = BytesMut::new();
+        let mut taken = Vec::new();
+        let mut later_deadlines = later_deadlines.into_iter().peekable();
         for (at, (ticket, command)) in (expired.tickets..).zip(tickets.into_iter().zip(commands)) {
             let position = Position {
                 tickets: self.tickets.len(),
@@ -268,7 +267,8 @@ impl<P> Queue<P> {
             return Some(alone);
         }
         let first = self.queued.front()?;
-        let (deadline, kind) = (first.deadline, first.request.kind());
+        let deadline = first.deadline;
+        let kind = first.request.kind();
         let (commands, bytes) = self.fitting(kind, bytes_max);
         let session_op_bytes = if kind == EntryKind::Sessions {
             commands * SessionOp::BYTES_MAX
@@ -276,8 +276,10 @@ impl<P> Queue<P> {
             0
         };
         let mut body = BytesMut::with_capacity(bytes + session_op_bytes);
-        let (mut count, mut tickets) = (0, Vec::with_capacity(commands));
-        let (mut latest, mut later_deadlines) = (deadline, VecDeque::new());
+        let mut count = 0;
+        let mut tickets = Vec::with_capacity(commands);
+        let mut latest = deadline;
+        let mut later_deadlines = VecDeque::new();
         while let Some(next) = self
             .queued
             .front()
@@ -312,7 +314,8 @@ impl<P> Queue<P> {
 
     /// Returns the number and the bytes of the queued commands that fit into an entry of `kind`. The bytes exclude session operations.
     fn fitting(&self, kind: EntryKind, bytes_max: usize) -> (usize, usize) {
-        let (mut commands, mut bytes) = (0, 0);
+        let mut commands = 0;
+        let mut bytes = 0;
         for next in self
             .queued
             .iter()
@@ -430,7 +433,8 @@ mod tests {
         let QueuedCommand::Batch(_, body) = &alone else {
             panic!("expected a batch")
         };
-        let (bytes, at) = (body.clone(), body.as_ptr());
+        let bytes = body.clone();
+        let at = body.as_ptr();
         let mut queue = Queue::new();
         queue.push(alone, 0, Time::ZERO);
         let proposed = queue.next(5).expect("a command is queued");

@@ -392,7 +392,8 @@ mod tests {
 
     #[test]
     fn queued_reads_share_round_and_wait_for_apply() {
-        let ((mut reads, round), mut ready) = (with_round(&["a", "b"]), Vec::new());
+        let (mut reads, round) = with_round(&["a", "b"]);
+        let mut ready = Vec::new();
         assert_eq!(
             reads.begin(Time::ZERO, FIRST),
             None,

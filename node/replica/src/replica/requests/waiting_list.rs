@@ -112,7 +112,9 @@ mod tests {
 
     #[test]
     fn random_operations_match_btree_map() {
-        let (mut list, mut model, mut prng) = (WaitingList::new(), BTreeMap::new(), Prng(1));
+        let mut list = WaitingList::new();
+        let mut model = BTreeMap::new();
+        let mut prng = Prng(1);
         for _ in 0..10_000 {
             let key = prng.roll() % 6;
             match prng.roll() % 5 {

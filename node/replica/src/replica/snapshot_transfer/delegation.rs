@@ -150,7 +150,8 @@ mod tests {
 
     #[test]
     fn delegation_progress_report_extends_deadline() {
-        let (mut delegations, later) = (delegated(), Time::ZERO + TIMEOUT / 2);
+        let mut delegations = delegated();
+        let later = Time::ZERO + TIMEOUT / 2;
         delegations.record_progress(later, PEER, FOLLOWER);
         assert_eq!(
             delegations.take_overdue(Time::ZERO + TIMEOUT),

@@ -112,7 +112,8 @@ impl<E: Engine, P, R> Replica<E, P, R> {
 
     /// Ends the wait if the received snapshot `mark` can be restored. Call it after the engine has seen the snapshot.
     pub(super) fn end_fetch(&mut self, mark: SnapshotMark) {
-        let (index, commit) = (mark.index, self.cx.engine_status.commit);
+        let index = mark.index;
+        let commit = self.cx.engine_status.commit;
         let has_ended = self
             .transfers
             .fetch

@@ -71,7 +71,8 @@ impl SnapshotTransfers {
         commit: Index,
         cx: &mut Context,
     ) {
-        let (index, total) = (chunk.mark.index, chunk.total);
+        let index = chunk.mark.index;
+        let total = chunk.total;
         if !self
             .fetch
             .as_mut()
@@ -253,7 +254,9 @@ mod tests {
 
     #[test]
     fn chunk_before_cluster_id_is_durable_waits() {
-        let (mut cx, from, store) = (context(1), NodeId(2), StoreId(2));
+        let mut cx = context(1);
+        let from = NodeId(2);
+        let store = StoreId(2);
         let mark = SnapshotMark {
             index: Index(9),
             generation: Generation::ZERO,
@@ -279,7 +282,8 @@ mod tests {
 
     #[test]
     fn failed_delegation_falls_back_to_leader() {
-        let (mut cx, [by, to]) = (context(1), [2, 3].map(NodeId));
+        let mut cx = context(1);
+        let [by, to] = [2, 3].map(NodeId);
         let mut transfers = SnapshotTransfers::new(Duration::from_secs(1));
         transfers.delegate(to, by, Index(9), &mut cx);
         assert!(cx.actions.is_empty() && transfers.needed() == Index(10));

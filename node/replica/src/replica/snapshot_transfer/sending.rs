@@ -83,9 +83,15 @@ impl Transfers {
             }
             return None;
         }
-        let (timeout, sent_at) = (self.retry_after, Time::ZERO);
-        let (offset, attempts, retry_at) = (0, 0, Time::MAX);
-        let (index, total, lost_since, on_behalf_of) = (None, 0, None, None);
+        let timeout = self.retry_after;
+        let sent_at = Time::ZERO;
+        let offset = 0;
+        let attempts = 0;
+        let retry_at = Time::MAX;
+        let index = None;
+        let total = 0;
+        let lost_since = None;
+        let on_behalf_of = None;
         let sending = Sending {
             index,
             total,
@@ -298,7 +304,8 @@ mod tests {
     const RETRY_AFTER: Duration = Duration::from_secs(2);
 
     fn chunk(offset: u64) -> Chunk {
-        let (generation, membership) = (Generation::ZERO, Membership::default());
+        let generation = Generation::ZERO;
+        let membership = Membership::default();
         let mark = SnapshotMark {
             index: Index(9),
             generation,
@@ -323,7 +330,9 @@ mod tests {
     /// Sends a snapshot of 8 chunks over a lane that takes `chunk_takes` per chunk. Returns the number of chunks sent, and the end time.
     fn send(chunk_takes: Duration) -> (u64, Time) {
         let mut transfers = Transfers::new(RETRY_AFTER);
-        let (mut now, mut free_at, mut sent) = (Time::ZERO, Time::ZERO, 0);
+        let mut now = Time::ZERO;
+        let mut free_at = Time::ZERO;
+        let mut sent = 0;
         let mut acks: Vec<(Time, u64)> = Vec::new();
         let mut next = transfers.begin(PEER);
         loop {

@@ -47,7 +47,8 @@ impl<E: Engine> Schedule<E> {
                 self.cluster.complete_write(id);
             }
             780..855 => {
-                let (id, millis) = (self.any_member(), self.random.below(80));
+                let id = self.any_member();
+                let millis = self.random.below(80);
                 self.tick(id, Duration::from_millis(millis));
             }
             855..860 => self.pass_time(),
@@ -73,7 +74,8 @@ impl<E: Engine> Schedule<E> {
             989..992 if E::CAPABILITIES.membership_change => self.change_membership(),
             992..994 if E::CAPABILITIES.leadership_transfer => self.transfer(),
             _ => {
-                let (id, peer) = (self.any_member(), NodeId(self.any_member()));
+                let id = self.any_member();
+                let peer = NodeId(self.any_member());
                 let is_lost = self.random.one_in(2);
                 let event = if is_lost {
                     Event::Unreachable(peer)
@@ -287,7 +289,8 @@ impl<E: Engine> Schedule<E> {
 
     /// Requests a change to a random membership, usually on the leader.
     fn change_membership(&mut self) {
-        let (mut voters, mut learners) = (Vec::new(), Vec::new());
+        let mut voters = Vec::new();
+        let mut learners = Vec::new();
         for id in self.cluster.ids() {
             match self.random.below(8) {
                 0..5 => voters.push(id),

@@ -119,7 +119,8 @@ impl Condvar {
         timeout: Option<Duration>,
     ) -> TimedWait<'a, T> {
         self.switch_point.pass();
-        let (mutex, waiter) = (guard.mutex, Waiter::new(timeout, false));
+        let mutex = guard.mutex;
+        let waiter = Waiter::new(timeout, false);
         self.waiters.lock().unwrap().push_back(waiter.clone());
         drop(guard);
         let has_timed_out = waiter.block();

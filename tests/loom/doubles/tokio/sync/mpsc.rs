@@ -15,7 +15,8 @@ pub struct WeakUnboundedSender<T>(mpsc::WeakUnboundedSender<T>, Arc<Mutex<()>>);
 pub struct UnboundedReceiver<T>(mpsc::UnboundedReceiver<T>, Arc<Mutex<()>>);
 
 pub fn unbounded_channel<T>() -> (UnboundedSender<T>, UnboundedReceiver<T>) {
-    let ((sender, receiver), lock) = (mpsc::unbounded_channel(), Arc::new(Mutex::new(())));
+    let (sender, receiver) = mpsc::unbounded_channel();
+    let lock = Arc::new(Mutex::new(()));
     (
         UnboundedSender(sender, lock.clone()),
         UnboundedReceiver(receiver, lock),

@@ -50,7 +50,8 @@ async fn execute(
     teller: u64,
     transfer: &Transfer,
 ) -> Result<(u64, bool), Error> {
-    let (from, to) = (account(transfer.from), account(transfer.to));
+    let from = account(transfer.from);
+    let to = account(transfer.to);
     let work = async |transaction: &mut Transaction| {
         let count = transaction.get(counter(teller)).await?.unwrap_or(0_u64) + 1;
         transaction.put(counter(teller), count)?;
@@ -77,10 +78,8 @@ async fn read(table: &Table) -> Result<Vec<u64>> {
 
 /// Returns the values of [`keys`], read by a scan.
 async fn scan(table: &Table) -> Result<Vec<u64>> {
-    let (mut scan, mut entries) = (
-        table.scan(KeyRange::new("account-", "account0")).await?,
-        Vec::new(),
-    );
+    let mut scan = table.scan(KeyRange::new("account-", "account0")).await?;
+    let mut entries = Vec::new();
     while let Some(page) = scan.next_page().await? {
         entries.extend(page);
     }
@@ -111,10 +110,13 @@ impl<'a> Transfers<'a> {
     }
 
     fn run_teller(&self, mut client: Client<'_>) -> Result<()> {
-        let (table, teller, runtime) = (self.table()?, client.number, &self.hosts.runtime);
+        let table = self.table()?;
+        let teller = client.number;
+        let runtime = &self.hosts.runtime;
         while client.pace() {
             let random = &mut client.random;
-            let (from, to) = (random.below(ACCOUNTS), random.below(ACCOUNTS));
+            let from = random.below(ACCOUNTS);
+            let to = random.below(ACCOUNTS);
             let amount = random.between(1, AMOUNT_MAX);
             let transfer = Transfer {
                 from,
@@ -154,7 +156,8 @@ impl<'a> Transfers<'a> {
         let Hosts {
             cluster, runtime, ..
         } = &self.hosts;
-        let (mut name, mut may_have_happened) = (table.name(account(transfer.from)), false);
+        let mut name = table.name(account(transfer.from));
+        let mut may_have_happened = false;
         cluster.retry("the result of a transfer", || {
             let error = match runtime.block_on(execute(table, &name, teller, transfer)) {
                 Ok(result) => return Ok((name.clone(), result)),
@@ -197,7 +200,8 @@ impl<'a> Transfers<'a> {
 
     /// Reads all counters and balances, and records them. `time` replaces the time of the read.
     fn audit(&self, table: &Table, by_scan: bool, time: Option<&Range<Instant>>) -> Result<()> {
-        let (start, runtime) = (Instant::now(), &self.hosts.runtime);
+        let start = Instant::now();
+        let runtime = &self.hosts.runtime;
         let mut counters = if by_scan {
             runtime.block_on(scan(table))
         } else {
@@ -208,10 +212,8 @@ impl<'a> Transfers<'a> {
             (None, true) => "a scan",
             (None, false) => "a read",
         };
-        let (time, balances) = (
-            time.cloned().unwrap_or(start..Instant::now()),
-            counters.split_off(TELLERS),
-        );
+        let time = time.cloned().unwrap_or(start..Instant::now());
+        let balances = counters.split_off(TELLERS);
         lock(&self.ledger).audits.push(Audit {
             source,
             time,
@@ -224,7 +226,8 @@ impl<'a> Transfers<'a> {
 
     /// Audits a cluster without load by a read, by a scan, and with the program `bank`.
     fn audit_in_all_ways(&self, time: Option<&Range<Instant>>) -> Result<()> {
-        let (cluster, table) = (self.hosts.cluster, self.table()?);
+        let cluster = self.hosts.cluster;
+        let table = self.table()?;
         for by_scan in [false, true] {
             cluster.retry("an audit", || self.audit(&table, by_scan, time))?;
         }

@@ -89,12 +89,11 @@ impl Workload for Leases {
     }
 
     fn run_client(&self, mut client: Client<'_>) -> Result<()> {
-        let (mut held, mut gateway) = (
-            Held::default(),
-            Gateway(random_member(client.cluster, &mut client.random)?),
-        );
+        let mut held = Held::default();
+        let mut gateway = Gateway(random_member(client.cluster, &mut client.random)?);
         while client.pace() {
-            let (ids, start) = (held.0.keys().copied().collect::<Vec<_>>(), Instant::now());
+            let ids = held.0.keys().copied().collect::<Vec<_>>();
+            let start = Instant::now();
             let written = match client.random.pick(&ids).filter(|_| client.random.one_in(2)) {
                 Some(id) => gateway.renew(*id),
                 None => gateway.grant().map(Some),

@@ -41,7 +41,9 @@ fn peer_url(id: u64) -> String {
 
 fn command_line(engine: Engine, id: u64, state: &'static str) -> CommandLine {
     Box::new(move |members| {
-        let (data, client, peer) = (data(id), address(id, ETCD_PORT), peer_url(id));
+        let data = data(id);
+        let client = address(id, ETCD_PORT);
+        let peer = peer_url(id);
         let peers: Vec<_> = members
             .iter()
             .map(|id| format!("n{id}={}", peer_url(*id)))
@@ -141,7 +143,8 @@ impl Store for Gateway {
         }
         let entries = self.read(&keys).map_err(Failure::refused)?;
         if !is_read_only(steps) {
-            let (mut conditions, mut puts) = (Vec::new(), Vec::new());
+            let mut conditions = Vec::new();
+            let mut puts = Vec::new();
             for ((step, key), (text, revision)) in steps.iter().zip(&keys).zip(&entries) {
                 conditions.push(json!({ "key": key, "target": "MOD", "mod_revision": revision }));
                 let value = step

@@ -46,12 +46,11 @@ struct Session<'a> {
 }
 
 fn command_line(engine: Engine, id: u64, joins: bool, members: &[u64]) -> String {
-    let (data, listen, peers) = (
-        data(id),
-        address(id, CLIENT_PORT),
-        address_list(members, PEER_PORT),
-    );
-    let (feed, webhook) = (address(id, FEED_PORT), Webhook::address());
+    let data = data(id);
+    let listen = address(id, CLIENT_PORT);
+    let peers = address_list(members, PEER_PORT);
+    let feed = address(id, FEED_PORT);
+    let webhook = Webhook::address();
     let join = if joins { "--join" } else { "" };
     format!(
         "replicated-sqlite --secret {SECRET_FILE} serve {id} --engine {engine} --data {data} --listen {listen} \

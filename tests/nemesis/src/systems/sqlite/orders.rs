@@ -52,7 +52,8 @@ struct Feed {
 impl Feed {
     /// Reads the next page from a member.
     fn read_page(&mut self, member: u64) -> Result<()> {
-        let (request, mut page) = (format!("GET /changes/{}", self.position), String::new());
+        let request = format!("GET /changes/{}", self.position);
+        let mut page = String::new();
         http::send(address(member, FEED_PORT), &request, "", REQUEST_TIMEOUT)?
             .read_to_string(&mut page)?;
         let page: serde_json::Value = serde_json::from_str(&page)?;
@@ -117,7 +118,8 @@ fn expect_same(subject: &str, found: &[i64], expected: &[i64]) -> Result<()> {
         .zip(expected)
         .take_while(|(found, expected)| found == expected)
         .count();
-    let (found, expected) = (found.get(same), expected.get(same));
+    let found = found.get(same);
+    let expected = expected.get(same);
     ensure!(
         found == expected,
         "{subject}: order {same} is {found:?}, not {expected:?}"
@@ -140,13 +142,11 @@ impl<'a> Orders<'a> {
         else {
             bail!("the feed has no position");
         };
-        let (feed, webhook) = (
-            Mutex::new(Feed {
-                position,
-                numbers: Vec::new(),
-            }),
-            Webhook::start()?,
-        );
+        let feed = Mutex::new(Feed {
+            position,
+            numbers: Vec::new(),
+        });
+        let webhook = Webhook::start()?;
         Ok(Self {
             connector,
             webhook,
@@ -158,19 +158,15 @@ impl<'a> Orders<'a> {
 
     /// Places orders with consecutive numbers. The client must get a response to each request, and each order must exist once.
     fn run_writer(&self, mut client: Client<'_>) -> Result<()> {
-        let (count, base) = (
-            &self.counts[client.number as usize],
-            client.number.cast_signed() * NUMBERS_PER_WRITER,
-        );
+        let count = &self.counts[client.number as usize];
+        let base = client.number.cast_signed() * NUMBERS_PER_WRITER;
         let select = format!(
             "SELECT count(*) FROM orders WHERE number / {NUMBERS_PER_WRITER} = {}",
             client.number
         );
         while client.pace() {
-            let (members, first) = (
-                client.cluster.members(),
-                random_member(client.cluster, &mut client.random)?,
-            );
+            let members = client.cluster.members();
+            let first = random_member(client.cluster, &mut client.random)?;
             let session = self.connector.session(first, Some(TIMEOUT))?;
             while client.pace() && client.cluster.members() == members {
                 let next = count.load(Relaxed) + 1;

@@ -24,10 +24,8 @@ impl Webhook {
     }
 
     pub(super) fn start() -> Result<Self> {
-        let (listener, calls) = (
-            TcpListener::bind(Self::address())?,
-            Arc::new(Mutex::default()),
-        );
+        let listener = TcpListener::bind(Self::address())?;
+        let calls = Arc::new(Mutex::default());
         let webhook = Self(calls.clone());
         // The sender repeats a call that has failed.
         thread::spawn(move || {
@@ -47,7 +45,8 @@ impl Webhook {
 
 fn receive(mut stream: &TcpStream, calls: &Mutex<Vec<Call>>) -> Result<()> {
     stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    let (mut request, mut headers) = (BufReader::new(stream), BTreeMap::new());
+    let mut request = BufReader::new(stream);
+    let mut headers = BTreeMap::new();
     for line in (&mut request).lines() {
         let line = line?;
         if line.is_empty() {
@@ -71,7 +70,8 @@ fn receive(mut stream: &TcpStream, calls: &Mutex<Vec<Call>>) -> Result<()> {
 
 /// Returns the bodies without the repeated calls. Fails if calls with the same key differ.
 fn first_calls(calls: &[Call]) -> Result<Vec<i64>> {
-    let (mut by_key, mut bodies) = (BTreeMap::new(), Vec::new());
+    let mut by_key = BTreeMap::new();
+    let mut bodies = Vec::new();
     for (key, body) in calls {
         match by_key.insert(key, body) {
             Some(earlier) => ensure!(

@@ -195,7 +195,8 @@ fn real_time_order(operations: &[Operation]) -> Vec<(usize, usize)> {
 
 /// Returns the nodes of a cycle in their order, if the graph has a cycle.
 fn find_cycle(nodes: usize, edges: &[(usize, usize)]) -> Option<Vec<usize>> {
-    let (mut successors, mut in_degrees) = (vec![Vec::new(); nodes], vec![0_usize; nodes]);
+    let mut successors = vec![Vec::new(); nodes];
+    let mut in_degrees = vec![0_usize; nodes];
     for (from, to) in edges {
         successors[*from].push(*to);
         in_degrees[*to] += 1;

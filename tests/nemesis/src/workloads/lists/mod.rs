@@ -45,7 +45,8 @@ impl Workload for Lists<'_> {
 
     fn run_client(&self, client: Client<'_>) -> Result<()> {
         self.history.run_client(client, |random| {
-            let (mut keys, count) = (self.history.active_keys(), random.between(1, STEPS_MAX));
+            let mut keys = self.history.active_keys();
+            let count = random.between(1, STEPS_MAX);
             let step = |_| {
                 let key = keys.swap_remove(random.below(keys.len() as u64) as usize);
                 let is_read = random.below(5) < 3;

@@ -10,7 +10,8 @@ use crate::workloads::store::{Action, Failure, Step};
 fn history(transactions: &[&str]) -> Vec<Operation> {
     let number = |text: &str| text.parse::<u64>().expect("a number");
     let step = |word: &&str| {
-        let (key, values) = (word[..1].to_owned(), &word[2..]);
+        let key = word[..1].to_owned();
+        let values = &word[2..];
         let action = if word.contains('+') {
             Action::Append(number(values))
         } else {

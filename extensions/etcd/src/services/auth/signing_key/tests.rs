@@ -18,7 +18,8 @@ const CLUSTER: &str = "restored";
 
 /// Returns a state whose signing key was generated for another cluster.
 fn original() -> State {
-    let (mut accounts, root) = (Accounts::default(), || "root".to_owned());
+    let mut accounts = Accounts::default();
+    let root = || "root".to_owned();
     let password = Some(Hidden(bcrypt::hash("secret", 4).unwrap()));
     for change in [
         AccountChange::AddUser {
@@ -77,10 +78,8 @@ async fn restored(state: &State) -> (Member, TempDir) {
 
 /// Returns a token for `root`, signed with the key of `state`.
 fn token_of(state: &State) -> String {
-    let (since, revision) = (
-        state.accounts.password("root").unwrap().1,
-        state.accounts.revision(),
-    );
+    let since = state.accounts.password("root").unwrap().1;
+    let revision = state.accounts.revision();
     let claims = Claims {
         user: "root".to_owned(),
         since,
@@ -130,10 +129,8 @@ async fn key_after_a_late_replacement_or_another_login_is_unchanged() {
     let state = original();
     let (member, _directory) = restored(&state).await;
     let token = log_in(&member).await;
-    let (old, new) = (
-        Hidden(*state.accounts.key().unwrap()),
-        generate(CLUSTER).unwrap(),
-    );
+    let old = Hidden(*state.accounts.key().unwrap());
+    let new = generate(CLUSTER).unwrap();
     member
         .execute(Command::Account(
             Caller::Server,
@@ -148,7 +145,9 @@ async fn key_after_a_late_replacement_or_another_login_is_unchanged() {
 /// The other members never start, so no version is agreed, as during an upgrade from 0.1.1.
 #[tokio::test]
 async fn inherited_key_before_all_members_can_replace_it_stays_in_use() {
-    let (original, mut state, mut bytes) = (original(), State::default(), Vec::new());
+    let original = original();
+    let mut state = State::default();
+    let mut bytes = Vec::new();
     original.snapshot().write_to(&mut bytes).unwrap();
     state.restore(&mut &bytes[..]).unwrap();
     let feeds = state.watches();

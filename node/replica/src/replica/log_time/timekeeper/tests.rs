@@ -155,7 +155,8 @@ fn slow_round_trip_causes_no_skew() {
                     .timekeeper
                     .record_reading(NodeId(node), asked, cluster.now, reading);
             });
-            let (wall, members) = (cluster.wall(0), &cluster.members);
+            let wall = cluster.wall(0);
+            let members = &cluster.members;
             assert_eq!(
                 cluster
                     .timekeeper
@@ -308,9 +309,11 @@ proptest::proptest! {
         let mut cluster = Cluster::settled(&begin);
         for (node, clock, wait) in jumps {
             if node == 1 { cluster.own_offset = clock } else { cluster.record_reading(node, Some(clock), None) }
-            let (before, began) = (cluster.timekeeper.time(cluster.now).unwrap(), cluster.now);
+            let before = cluster.timekeeper.time(cluster.now).unwrap();
+            let began = cluster.now;
             cluster.advance(Duration::from_millis(wait));
-            let (advanced, passed) = (cluster.timekeeper.time(cluster.now).unwrap().0 - before.0, wait);
+            let advanced = cluster.timekeeper.time(cluster.now).unwrap().0 - before.0;
+            let passed = wait;
             // The slack covers the correction interval and the rounding to milliseconds.
             let tenth = passed / 10 + 12;
             assert!(advanced + tenth >= passed && advanced <= passed + tenth, "{advanced} of {passed} since {began:?}");

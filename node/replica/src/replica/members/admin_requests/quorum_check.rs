@@ -144,13 +144,17 @@ impl QuorumCheck {
 
     /// Decides whether the change to `next` may begin. A voter counts if it has responded to a probe and the engine has contact with it.
     pub(crate) fn verdict(&self, engine: &impl Engine, next: &Membership, cx: &Context) -> Verdict {
-        let (current, voters) = (engine.membership(), next.voters());
+        let current = engine.membership();
+        let voters = next.voters();
         if voters.is_empty() || voters == current.voters() {
             return Verdict::Confirmed;
         }
-        let (waited, timeout) = (cx.now.since(self.arrived), cx.config.election_timeout_max);
+        let waited = cx.now.since(self.arrived);
+        let timeout = cx.config.election_timeout_max;
         let outstanding = self.outstanding(current, next, cx.identity.node);
-        let (mut unreachable, mut undecided, mut learners) = (Vec::new(), 0, Vec::new());
+        let mut unreachable = Vec::new();
+        let mut undecided = 0;
+        let mut learners = Vec::new();
         for &voter in voters {
             let has_responded = !outstanding.contains(&voter);
             match engine.hears(voter) {

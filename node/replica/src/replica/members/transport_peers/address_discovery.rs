@@ -117,7 +117,8 @@ impl AddressDiscovery {
 
     /// Requests the members' addresses from the connected peers, if this node may lack some.
     pub(crate) fn discover(&mut self, members: &Membership, versions: &Versions, cx: &mut Context) {
-        let (me, timeout) = (cx.identity.node, cx.config.election_timeout_max);
+        let me = cx.identity.node;
+        let timeout = cx.config.election_timeout_max;
         self.deadline = Time::MAX;
         if self.reachable.is_empty() {
             return;

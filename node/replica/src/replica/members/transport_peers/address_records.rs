@@ -203,12 +203,11 @@ impl<O> Members<O> {
     /// Queries the members whose reports are missing. Returns whether to wait for the responses. The wait is short, because some members
     /// never respond.
     fn ask_for_addresses(&mut self, effective: &Membership, cx: &mut Context) -> bool {
-        let (me, timeout) = (cx.identity.node, cx.config.election_timeout_max);
-        let (discovery, versions, records) = (
-            &self.peers.discovery,
-            &self.versions,
-            &mut self.peers.records,
-        );
+        let me = cx.identity.node;
+        let timeout = cx.config.election_timeout_max;
+        let discovery = &self.peers.discovery;
+        let versions = &self.versions;
+        let records = &mut self.peers.records;
         let is_own_unconfirmed = records.own.is_some()
             && (effective.address(me) != records.own.as_deref()
                 || effective.moves_from(me).is_some());
@@ -242,7 +241,8 @@ impl<O> Members<O> {
 
     /// Returns the address to record for `node`, if the log needs an update.
     fn new_address(&self, node: NodeId, effective: &Membership, cx: &Context) -> Option<&str> {
-        let (me, records) = (cx.identity.node, &self.peers.records);
+        let me = cx.identity.node;
+        let records = &self.peers.records;
         let actual = if node == me {
             let own = records.own.as_deref();
             own.filter(|_| {
@@ -254,7 +254,8 @@ impl<O> Members<O> {
         } else {
             self.peers.discovery.connected_address(node)
         };
-        let (actual, former) = (actual?, effective.moves_from(node));
+        let actual = actual?;
+        let former = effective.moves_from(node);
         if effective.address(node) == Some(actual) {
             return former.map(|_| actual); // the announced move has happened
         }
@@ -284,7 +285,8 @@ impl TransportPeers {
         if !self.discovery.has_addresses() {
             return target;
         }
-        let (records, timeout) = (&mut self.records, cx.config.election_timeout_max);
+        let records = &mut self.records;
+        let timeout = cx.config.election_timeout_max;
         let runs_old_release =
             |(peer, since): (&NodeId, &Time)| before.contains(*peer) && *since + timeout <= cx.now;
         // Members of release 0.1.0 would dial the new address in vain until the member has moved.

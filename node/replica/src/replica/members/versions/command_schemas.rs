@@ -92,7 +92,8 @@ impl CommandSchemas {
 
     /// Records the full schema of a member.
     pub(crate) fn record_schema(&mut self, now: Time, from: NodeId, schema: PayloadSchema) {
-        let (digest, reads) = (schema.digest(), schema.reads(&self.own));
+        let digest = schema.digest();
+        let reads = schema.reads(&self.own);
         self.peers.insert(
             from,
             Peer {
@@ -205,7 +206,8 @@ impl CommandSchemas {
         if proposals.is_idle() {
             return true;
         }
-        let (me, known_at) = (cx.identity.node, since + cx.config.election_timeout_max);
+        let me = cx.identity.node;
+        let known_at = since + cx.config.election_timeout_max;
         let verdict = self.verdict(me, members.voters(), cx.now >= known_at);
         self.undecided_until = (verdict == Verdict::Undecided).then_some(known_at);
         match verdict {
@@ -313,10 +315,8 @@ mod tests {
 
     #[test]
     fn verdict_mixed_schemas_accepts_larger_side() {
-        let (compatible, other) = (
-            || Some(schemas_of::<u64>()),
-            || Some(schemas_of::<String>()),
-        );
+        let compatible = || Some(schemas_of::<u64>());
+        let other = || Some(schemas_of::<String>());
         let unknown = || Some(CommandSchemas::default());
         assert_eq!(
             verdict_among(&[None, None, None, None]),
@@ -351,7 +351,9 @@ mod tests {
 
     #[test]
     fn verdict_differing_digest_waits_for_full_schema() {
-        let (mut schemas, peer, voters) = (schemas_of::<u64>(), NodeId(2), [1, 2, 3].map(NodeId));
+        let mut schemas = schemas_of::<u64>();
+        let peer = NodeId(2);
+        let voters = [1, 2, 3].map(NodeId);
         let digest = PayloadSchema::of::<String>().digest();
         assert!(
             !schemas.record_digest(Time::ZERO, peer, schemas_of::<u64>().own_digest)
